@@ -117,6 +117,12 @@ pub trait Observer: Sync {
         let _ = n;
     }
 
+    /// Called when user code has finished with `n` more bytes of a map phase's input. [`advance`](Self::advance) counts
+    /// them as soon as the code receives them. Only Python reports this.
+    fn processed(&self, n: u64) {
+        let _ = n;
+    }
+
     /// A message for the user.
     fn note(&self, message: &str) {
         let _ = message;
@@ -144,6 +150,12 @@ pub trait Observer: Sync {
     /// whole job's input that these records make up, if known.
     fn records(&self, task: &str, records: u64, share: Option<f64>) {
         let _ = (task, records, share);
+    }
+
+    /// Reports what the functions of a Dataset have done in a task so far.
+    #[doc(hidden)]
+    fn functions(&self, task: &str, figures: crate::stats::functions::Figures) {
+        let _ = (task, figures);
     }
 
     /// Reports the current counters and the latest status message of a running task's user code. The final counters are

@@ -178,7 +178,7 @@ def test_the_result_of_a_job_file_has_its_rows(place: str) -> None:
     assert (pairs.path, pairs.rows) == (None, 4)
     assert [gm.run(WORDCOUNT, f"{place}/in", f"{place}/out", append=True).rows for _ in range(2)] == [4, 4]
     first, second = (gm.run(WORDCOUNT, f"{place}/in", f"{place}/new", append=True, only_new=True) for _ in range(2))
-    assert (first.rows, second.rows) == ((4, 0) if first.job else (None, None))
+    assert (first.rows, second.rows) == (4, 0)
 
 
 def test_a_detached_result_does_not_wait_to_be_shown(request: pytest.FixtureRequest) -> None:

@@ -93,7 +93,7 @@ fn each_struct_with_only_public_fields_has_a_literal_or_is_non_exhaustive() {
     let words = |text: &str| Vec::from_iter(text.split_whitespace()).join(" ");
     let (literals, mut count) = (words(include_str!("literals.rs")), 0);
     // These are hidden from the documentation.
-    let hidden = ["sealed.rs", "totals/mod.rs", "file_system/rename.rs"];
+    let hidden = ["sealed.rs", "totals/mod.rs", "stats/functions.rs", "file_system/rename.rs"];
     let is_documented = |(path, _): &(std::path::PathBuf, _)| !hidden.iter().any(|file| path.ends_with(file));
     for (path, text) in
         ["engine/src", "src/client", "sim/src/harness"].into_iter().flat_map(sources).filter(is_documented)

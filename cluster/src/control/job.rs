@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use gristmill_engine::knob;
+use gristmill_engine::stats::functions::Figures;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1::{HeavyKey, JobError, JobSpec, JobStatus, Phase, TaskCounts};
 use imbl::{OrdSet, Vector};
@@ -11,8 +12,8 @@ use imbl::{OrdSet, Vector};
 pub use gristmill_proto::v1::JobState;
 
 use super::ids::{Stage, TaskId, job_name};
-use super::limits;
 use super::task::{Place, TaskRecord};
+use super::{figures, limits};
 
 /// A job that has not been archived.
 #[derive(Clone, Debug, PartialEq)]
@@ -45,6 +46,8 @@ pub struct Job {
     /// The keys with the most values among the finished parts, largest first. One list is kept for the whole job to
     /// save space, because a job may have 10,000 parts.
     pub heaviest: Arc<Vec<HeavyKey>>,
+    /// What the functions of a Dataset have done in the finished tasks.
+    pub(super) functions: Arc<Figures>,
     /// Why the job failed or was cancelled; `None` otherwise.
     pub error: Option<Arc<JobError>>,
     /// The job that this job retries; 0 if it is not a retry.
@@ -103,6 +106,7 @@ impl Job {
             reduces: Vector::new(),
             counter_names: Vector::new(),
             heaviest: Arc::default(),
+            functions: Arc::default(),
             error: None,
             retry_of: 0,
             next: 0,
@@ -334,7 +338,9 @@ impl Job {
         let maps = counts(&self.maps, is_map_done);
         let reduces = counts(&self.reduces, TaskRecord::is_done);
 
+        let functions = Figures::clone(&self.functions).during(self.ended_ms.saturating_sub(self.started_ms));
         let status = JobStatus {
+            functions: figures::messages(&functions),
             id: name(self.id),
             spec: Some(JobSpec::clone(&self.spec)),
             state: self.state.into(),

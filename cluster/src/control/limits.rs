@@ -4,7 +4,7 @@ use gristmill_engine::stats::heavy;
 
 /// The highest feature level whose commands this build understands. Raise it whenever a command is added or its effect
 /// changes.
-pub const LEVEL: u32 = 9;
+pub const LEVEL: u32 = 10;
 /// The lowest feature level at which masters run jobs with steps.
 pub const STEPS_LEVEL: u32 = 2;
 /// The lowest feature level at which a job can restart on another build.
@@ -23,6 +23,9 @@ pub const STREAMS_LEVEL: u32 = 7;
 pub const NEEDS_LEVEL: u32 = 8;
 /// The lowest feature level at which jobs can rebuild, redo and take care of a table.
 pub const CARE_LEVEL: u32 = 9;
+/// The lowest feature level at which a job keeps the figures of its functions, within the limits in
+/// [`gristmill_engine::stats::functions`].
+pub const FIGURES_LEVEL: u32 = 10;
 /// How long a submission key is remembered, in milliseconds. During this time, a submission with the same key returns
 /// the existing job.
 pub const KEY_MS: u64 = 24 * 60 * 60 * 1000;

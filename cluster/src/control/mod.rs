@@ -68,6 +68,7 @@ pub mod apply;
 pub mod commit;
 pub(crate) mod counters;
 mod damage;
+pub mod figures;
 pub mod history;
 pub mod ids;
 pub mod job;

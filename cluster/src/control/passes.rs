@@ -13,11 +13,13 @@ use gristmill_engine::stats::counters;
 use gristmill_engine::steps::flags::KEPT_APART;
 use gristmill_engine::steps::{Call, Graph, Outcome, Pass, Progress, Source, Step, Writes};
 use gristmill_proto::internal::v1 as wire;
-use gristmill_proto::v1::{JobSpec, JobState, JobStatus, PassStatus, Phase, StepNeeds, StepSource, StepStatus};
+use gristmill_proto::v1::{
+    HeavyKey, JobSpec, JobState, JobStatus, PassStatus, Phase, StepNeeds, StepSource, StepStatus,
+};
 
 use super::ids::job_name;
 use super::job::Job;
-use super::{commit, spec};
+use super::{commit, figures, spec};
 
 /// The state that a retry needs to resume a failed job.
 #[derive(serde::Serialize, serde::Deserialize)]
@@ -126,6 +128,11 @@ impl<'s> Steps<'s> {
         if let Some(pass) = passes.ended.as_ref().filter(|pass| pass.state() == JobState::Completed) {
             progress.bad_records = progress.bad_records.saturating_add(pass.bad_records);
             progress.add_time(&self.graph, pass.ended_ms.saturating_sub(pass.submitted_ms));
+            progress.functions.add(&figures::summed(&pass.functions));
+            if !pass.heaviest.is_empty() {
+                progress.heaviest = pass.heaviest.iter().map(|key| (key.key.to_vec(), key.values, key.part)).collect();
+            }
+
             let JobStatus { input_bytes, output_records: records, output_bytes: bytes, .. } = *pass;
             progress.advance(&self.graph, &Outcome { input_bytes, records, bytes, counters: pass.all_counters() });
         }
@@ -313,15 +320,28 @@ impl Job {
         for (name, value) in &progress.counters {
             status.count(name, *value);
         }
+
+        let mut functions = progress.functions.clone();
         if latest.state() != JobState::Completed {
+            functions.add(&figures::summed(&latest.functions));
             for (name, value) in latest.all_counters() {
                 status.count(&name, value);
             }
         }
 
-        let pass = PassStatus { job: job_name(cluster, passes.latest), label: passes.label.clone() };
-        let JobStatus { maps, reduces, output_records, output_bytes, shuffle_ppm, notices, heaviest, .. } = latest;
+        let pass = PassStatus {
+            job: job_name(cluster, passes.latest),
+            label: passes.label.clone(),
+            started_ms: latest.started_ms,
+        };
+        let JobStatus { maps, reduces, output_records, output_bytes, shuffle_ppm, notices, mut heaviest, .. } = latest;
+        if heaviest.is_empty() {
+            let message = |(key, values, part): (Vec<u8>, _, _)| HeavyKey { key: key.into(), values, part };
+            heaviest = progress.heaviest.iter().cloned().map(message).collect();
+        }
+
         JobStatus {
+            functions: figures::messages(&functions),
             maps: maps.or(status.maps),
             reduces: reduces.or(status.reduces),
             input_bytes: progress.input_bytes.values().copied().fold(0, u64::saturating_add),

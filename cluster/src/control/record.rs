@@ -44,6 +44,7 @@ pub(super) fn job(job: &Job) -> Kind {
         decided_ms: job.decided_ms,
         incidents_left_out: job.incidents_left_out,
         heaviest: job.heaviest.to_vec(),
+        functions: super::figures::messages(&job.functions),
         passes: job.passes.as_deref().cloned(),
         pass: job.pass.as_deref().cloned(),
         keeps_build: job.keeps_build,
@@ -226,6 +227,7 @@ fn read_job(record: wire::JobRecord) -> Result<Job, Damage> {
     job.decided_ms = record.decided_ms;
     job.incidents_left_out = record.incidents_left_out;
     job.heaviest = Arc::new(record.heaviest);
+    job.functions = Arc::new(super::figures::summed(&record.functions));
     job.passes = record.passes.map(Arc::new);
     job.pass = record.pass.map(Arc::new);
     Ok(job)

@@ -9,7 +9,7 @@ use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1::HeavyKey;
 
 use super::ids::{AttemptId, Digest};
-use super::limits;
+use super::{figures, limits};
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TaskRecord {
@@ -31,7 +31,7 @@ pub struct Result {
     pub place: Place,
     /// Digest of its output.
     pub digest: Digest,
-    /// The worker's report, without the digest, the counters and the heaviest keys.
+    /// The worker's report, without the digest, the counters, the heaviest keys and the figures.
     pub done: wire::Done,
     /// Values of counters in two's complement, each with its index in the job's `counter_names`.
     pub counters: Box<[(u16, u64)]>,
@@ -142,9 +142,10 @@ pub(crate) fn truncate(mut text: String, bytes: usize) -> String {
     text
 }
 
-/// Truncates the heaviest keys in a task's report to their limits.
+/// Truncates the heaviest keys and the figures in a task's report to their limits.
 pub(super) fn bounded_done(mut done: wire::Done) -> wire::Done {
     done.heaviest = bounded_heaviest(done.heaviest);
+    done.functions = figures::messages(&figures::summed(&done.functions));
     done
 }
 

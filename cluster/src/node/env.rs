@@ -85,6 +85,11 @@ pub trait Env: Clone + Send + Sync + 'static {
     /// Reports an event that an operator may want to see.
     fn note(&self, note: Note);
 
+    /// The recent load of this node's machine, for people. Must not block.
+    fn load(&self) -> Option<gristmill_proto::v1::WorkerLoad> {
+        None
+    }
+
     /// Highest feature level whose commands this node understands.
     fn level(&self) -> u32 {
         LEVEL

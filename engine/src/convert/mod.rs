@@ -13,6 +13,7 @@ mod bounds;
 mod columns;
 mod encoder;
 mod folders;
+mod glimpse;
 mod merge;
 mod parts;
 mod print;
@@ -23,6 +24,7 @@ mod trail;
 use std::sync::Arc;
 
 use crate::codec::Compression;
+use crate::error::Advice;
 use crate::error::Error;
 use crate::graph::{Graph, Pass, Writes};
 use crate::input::Input;
@@ -34,6 +36,7 @@ use crate::steps::local::LocalJob;
 use bounds::Bounds;
 
 pub use encoder::Encoder;
+pub use glimpse::Glimpse;
 pub(crate) use merge::{CareFlags, CareJob};
 pub use print::{Printer, read_header};
 
@@ -122,12 +125,12 @@ impl RowFlags {
     pub fn job(&self, pass: Option<Pass>, build: &Build) -> Result<Box<dyn Job>, String> {
         let rows = Rows { columns: self.columns.clone(), writes: self.converts() };
         if let Some(name) = first_repeated(&rows.columns) {
-            return Err(format!("--columns names {name} twice"));
+            return Err(format!("the list of columns names {name} twice"));
         }
 
         let partition_by = &self.table.partition_by;
         if partition_by.iter().any(String::is_empty) || first_repeated(partition_by).is_some() {
-            return Err("--partition-by needs names that are neither empty nor repeated".into());
+            return Err("the partition columns need names that are neither empty nor repeated".into());
         }
 
         let Some(format) = self.table.format else {
@@ -191,9 +194,7 @@ fn first_repeated(names: &[String]) -> Option<&String> {
 pub fn check_codec(format: OutputFormat, codec: Option<Compression>) -> Result<(), Error> {
     match (format, codec) {
         (OutputFormat::Parquet, Some(codec)) if !matches!(codec, Compression::Gzip | Compression::Zstd) => {
-            Err(Error::Usage(format!(
-                "Parquet output does not support {codec}; use zstd or gzip, or leave --compress out for Snappy"
-            )))
+            Err(Error::Usage(format!("Parquet output does not support {codec}; {}", Advice::UseSnappy)))
         }
         _ => Ok(()),
     }

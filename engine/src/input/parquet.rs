@@ -189,11 +189,16 @@ impl ReadOptions {
             groups.dedup_by(|next, last| last.absorb(next));
         }
 
+        let first_row = groups.first().map_or(0, |group| group.first_row);
+        let rows: u64 = groups.iter().map(|group| group.rows).sum();
+        let bytes_per_row = (range.end - range.start) as f64 / rows.max(1) as f64;
+        let bytes_before = |row: u64| (row.saturating_sub(first_row) as f64 * bytes_per_row) as u64;
+
         for group in groups {
             // A row group is skipped whole or not at all.
             let error = if self.skips_bad_records { file.batches(&group).find_map(Result::err) } else { None };
             match error.filter(is_damage) {
-                None => self.load_group(named, file, &group, visit)?,
+                None => self.load_group(named, file, &group, &bytes_before, visit)?,
                 Some(e) => {
                     let reason = format!("{} rows from row {} on are lost: {e}", group.rows, group.first_row);
                     self.give_damage(named, group.offset, &reason, visit)?;
@@ -203,7 +208,14 @@ impl ReadOptions {
         Ok(range.end - range.start)
     }
 
-    fn load_group(&self, named: Named<'_>, file: &Reader, group: &Group, visit: &mut Visit<'_>) -> Result<(), Error> {
+    fn load_group(
+        &self,
+        named: Named<'_>,
+        file: &Reader,
+        group: &Group,
+        bytes_before: &dyn Fn(u64) -> u64,
+        visit: &mut Visit<'_>,
+    ) -> Result<(), Error> {
         let (_, name) = named;
         let mut row = group.first_row;
         let mut lines = Vec::new();
@@ -213,6 +225,8 @@ impl ReadOptions {
                 continue;
             }
 
+            let end_row = row + batch.len() as u64;
+            let batch = batch.reaching(bytes_before(end_row));
             lines.clear();
             if self.takes_batches {
                 lines.resize(batch.len(), b'\n');
@@ -232,7 +246,7 @@ impl ReadOptions {
 
             let content = if self.takes_batches { Content::Batch(&batch) } else { Content::Records };
             visit(&Loaded { chunk, stable: Stable::NONE, content })?;
-            row += batch.len() as u64;
+            row = end_row;
         }
         Ok(())
     }

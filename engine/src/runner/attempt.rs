@@ -4,6 +4,7 @@
 use std::io::Write;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use super::processed::Processed;
 use super::text::{LONGEST_LINE, Shape};
 use super::{Attempt, BadRecord, Counters, Failed, RangeRequest, Runner, Session, TakeFile};
 use crate::error::{CodeFailed, Error, stderr_suffix};
@@ -43,6 +44,8 @@ pub(crate) struct Work<'w> {
     halt: &'w AtomicBool,
     /// Receives the total number of input bytes sent to the code so far.
     progress: &'w dyn Fn(u64),
+    /// Learns how far the code is with its input. Set only for a mapper.
+    pub(super) processed: Option<&'w Processed<'w>>,
     /// Serves the code's requests for byte ranges. Set only if the code opens its input files.
     pub(super) files: Option<&'w ReadWanted<'w>>,
     out: Vec<u8>,
@@ -88,6 +91,7 @@ impl<'w> Work<'w> {
             context,
             halt,
             progress,
+            processed: None,
             files: None,
             out: Vec::new(),
             line_len,
@@ -154,10 +158,19 @@ impl<'w> Work<'w> {
             self.given += taken as u64;
             bytes = &bytes[taken..];
             self.report_counters();
+            self.report_processed();
             (self.progress)(self.given);
             self.flush(BLOCK, take)?;
         }
         Ok(())
+    }
+
+    fn report_processed(&self) {
+        if let Some(processed) = self.processed
+            && let Some(fraction) = self.session.processed_fraction()
+        {
+            processed.reach(fraction);
+        }
     }
 
     /// Offers a batch to the session without encoding it. See [`Session::take_batch`].
@@ -175,6 +188,7 @@ impl<'w> Work<'w> {
             let ended = self.session.finish(&mut self.out).map_err(AttemptError::Code)?;
             let Some(counters) = ended else {
                 self.report_counters();
+                self.report_processed();
                 self.flush(BLOCK, take)?;
                 continue;
             };

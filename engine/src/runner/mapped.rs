@@ -12,6 +12,7 @@ use super::attempt::{Work, until_done};
 use super::checkpoint::{self, KeptTask, Outcome};
 use super::code::{PerPart, RunPart, UserCodeRun, resolve_failure, stash_failure, write_to};
 use super::packed::{pack, whole_records};
+use super::processed::Processed;
 use super::slices::{self, Mapping, Slice};
 use super::splits::{At, Block, Give, Rows, Splits, TakeAt, TakeBlock, fed_text, offset_of, raw_record};
 use super::text::{AfterSort, Shape, ShuffleApp, Text, whole_lines};
@@ -124,6 +125,7 @@ impl<'m> Mapped<'m> {
             code.context.observer.advance(more);
         };
 
+        let processed = Processed::new(code.context.observer);
         let loader = RefCell::default();
         let read_wanted = |wanted: RangeRequest| wanted.read(self.input, n, &mut loader.borrow_mut());
         let run_attempt = |attempt: &Attempt<'m>, place: &mut String| {
@@ -131,6 +133,8 @@ impl<'m> Mapped<'m> {
             current_block.set((0, 0));
             let mut work =
                 Work::begin(&*code.job.runner, attempt, code.context, &code.halt, &progress, &code.job.shape)?;
+            processed.begin_attempt();
+            work.processed = Some(&processed);
             if code.task_info.reduces == 0 {
                 // Without a shuffle, the pipeline leaves its own share of the memory unused.
                 work.set_memory(3 * code.memory_per_thread());
@@ -154,6 +158,18 @@ impl<'m> Mapped<'m> {
                     self.digest(&mut digester, position, block)?;
                 }
 
+                let (input_id, offset) = position;
+                if input_id != base.input {
+                    processed.begin_file();
+                }
+
+                // The offsets of a compressed file count its bytes after decompression.
+                let max_bytes = if input_id == first_input && split.len > 0 { split.len } else { u64::MAX };
+                processed.hand_over(match block {
+                    Block::Bytes(bytes) => (offset.saturating_sub(start) + bytes.len() as u64).min(max_bytes),
+                    Block::Batch(batch) => batch.reached(),
+                });
+
                 if let Block::Batch(batch) = block {
                     let offered = work.give_batch(batch, &mut take_output);
                     let is_taken = offered.map_err(|error| stash_failure(error, &mut failed))?;
@@ -163,7 +179,6 @@ impl<'m> Mapped<'m> {
                 }
 
                 let bytes = self.bytes(position, block, &mut encoded)?;
-                let (input_id, offset) = position;
                 let previous_input = base.input;
                 base = BlockBase { input: input_id, offset, sent_before: work.given() };
                 if input_id != previous_input {
@@ -228,6 +243,7 @@ impl<'m> Mapped<'m> {
 
         code.count(counters)?;
         code.context.observer.advance(read.saturating_sub(reported.get()));
+        processed.complete(read);
         Ok(Mapping { written, bad, read })
     }
 
@@ -328,6 +344,7 @@ impl<'m> Mapped<'m> {
 
         code.count(counters)?;
         code.context.observer.advance(read);
+        code.context.observer.processed(read);
         let bad = bad.into_iter().map(|(at, reason, record)| (first, BadRecord { at, reason, record }));
         Ok(Some(Mapping { written, bad: bad.collect(), read }))
     }

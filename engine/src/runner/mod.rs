@@ -33,6 +33,7 @@ mod mapped;
 pub mod normalise_flags;
 mod open_files;
 pub mod packed;
+mod processed;
 mod quicksort;
 mod slices;
 mod splits;
@@ -367,6 +368,11 @@ pub trait Session {
     /// The bad records of a mapper's input, with their offsets in it, once the code has ended successfully.
     fn bad_records(&mut self) -> Vec<BadRecord> {
         Vec::new()
+    }
+
+    /// The fraction of the input taken so far with which the code has finished. `None` if the code does not say.
+    fn processed_fraction(&self) -> Option<f64> {
+        None
     }
 
     /// Bytes of input that were taken but that the code had not read when it ended or was last checked.

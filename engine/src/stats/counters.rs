@@ -78,6 +78,11 @@ fn cast<A, B>(counters: BTreeMap<String, A>, cast: fn(A) -> B) -> BTreeMap<Strin
     converted
 }
 
+/// Whether a counter serves Gristmill itself, and so means nothing to people.
+pub fn is_internal(name: &str) -> bool {
+    name.starts_with("gristmill:") || name.starts_with("gristmill calls ")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,6 +1,8 @@
 //! Statistics for a job's report: emitted pairs, counters, bad records, and the keys with the most values.
 
 pub mod counters;
+#[doc(hidden)]
+pub mod functions;
 pub mod heavy;
 
 use std::collections::BTreeMap;

@@ -903,6 +903,9 @@ pub struct Poll {
     /// Jobs whose attempts on this worker could use the help of idle slots. At most 8.
     #[prost(uint64, repeated, tag = "10")]
     pub slow_jobs: ::prost::alloc::vec::Vec<u64>,
+    /// For people. No decision depends on it.
+    #[prost(message, optional, tag = "11")]
+    pub load: ::core::option::Option<super::super::v1::WorkerLoad>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Running {
@@ -924,6 +927,13 @@ pub struct Running {
     /// As in the Assignment. 0 if the attempt has ended.
     #[prost(uint32, tag = "6")]
     pub share: u32,
+    /// For the status of a map: the part of its input with which its code has finished, in parts per million. Absent: the
+    /// code does not say.
+    #[prost(uint32, optional, tag = "7")]
+    pub processed_ppm: ::core::option::Option<u32>,
+    /// What the functions of a Dataset have done so far.
+    #[prost(message, repeated, tag = "8")]
+    pub functions: ::prost::alloc::vec::Vec<super::super::v1::FunctionFigures>,
 }
 /// The end of an attempt.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -994,6 +1004,9 @@ pub struct Done {
     /// For a reduce: the keys with the most values, most values first. Keys with a single value are left out. At most 3.
     #[prost(message, repeated, tag = "13")]
     pub heaviest: ::prost::alloc::vec::Vec<super::super::v1::HeavyKey>,
+    /// What the functions of a Dataset have done. Ignored below feature level 10.
+    #[prost(message, repeated, tag = "14")]
+    pub functions: ::prost::alloc::vec::Vec<super::super::v1::FunctionFigures>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Counter {
@@ -2072,6 +2085,9 @@ pub struct JobRecord {
     /// Number of parts that the reader of a stream has.
     #[prost(uint32, tag = "20")]
     pub parts_read: u32,
+    /// Sums over its finished tasks.
+    #[prost(message, repeated, tag = "21")]
+    pub functions: ::prost::alloc::vec::Vec<super::super::v1::FunctionFigures>,
 }
 /// Incidents of the last JobRecord, in order.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -2655,6 +2655,849 @@ pub mod users_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StatusRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ClusterStatus {
+    /// Id of the cluster: 16 hexadecimal digits.
+    #[prost(string, tag = "1")]
+    pub cluster: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "2")]
+    pub masters: ::prost::alloc::vec::Vec<MasterStatus>,
+    #[prost(uint64, tag = "3")]
+    pub term: u64,
+    /// Index of the last log entry that the answering master has applied.
+    #[prost(uint64, tag = "4")]
+    pub applied: u64,
+    #[prost(uint32, tag = "5")]
+    pub workers: u32,
+    #[prost(uint32, tag = "6")]
+    pub slots: u32,
+    #[prost(uint32, tag = "7")]
+    pub busy_slots: u32,
+    #[prost(uint32, tag = "8")]
+    pub queued_jobs: u32,
+    #[prost(uint32, tag = "9")]
+    pub running_jobs: u32,
+    /// Digest of the replicated state at `applied`, in hexadecimal.
+    #[prost(string, tag = "10")]
+    pub state_digest: ::prost::alloc::string::String,
+    #[prost(string, tag = "11")]
+    pub version: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "12")]
+    pub feature_level: u32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MasterStatus {
+    /// 16 hexadecimal digits.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(bool, tag = "3")]
+    pub leader: bool,
+    #[prost(bool, tag = "4")]
+    pub voter: bool,
+    /// Index of the last log entry that this master is known to have. 0: unknown. Its lag is the difference to the
+    /// leader's value.
+    #[prost(uint64, tag = "5")]
+    pub matched: u64,
+    /// Bytes of its log on disk, as it reports them. 0: it did not answer, and the fields below are 0 too.
+    #[prost(uint64, tag = "6")]
+    pub log_bytes: u64,
+    /// Entries in its log that are not in its newest snapshot.
+    #[prost(uint64, tag = "7")]
+    pub log_entries: u64,
+    /// Bytes of its newest snapshot. 0: there is none yet.
+    #[prost(uint64, tag = "8")]
+    pub snapshot_bytes: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WorkersRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct WorkersResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub workers: ::prost::alloc::vec::Vec<Worker>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Worker {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub address: ::prost::alloc::string::String,
+    /// Id of the worker's registration. Never reused.
+    #[prost(uint64, tag = "3")]
+    pub incarnation: u64,
+    #[prost(uint32, tag = "4")]
+    pub slots: u32,
+    #[prost(uint32, tag = "5")]
+    pub busy_slots: u32,
+    /// "ready", "draining" or "set aside". A worker is set aside for some minutes when several tasks in a row fail there.
+    #[prost(string, tag = "6")]
+    pub state: ::prost::alloc::string::String,
+    /// Milliseconds since the leader last heard from it.
+    #[prost(uint64, tag = "7")]
+    pub silent_ms: u64,
+    #[prost(string, repeated, tag = "8")]
+    pub apps: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Attempts that succeeded there since the current leader was elected.
+    #[prost(uint64, tag = "9")]
+    pub tasks_done: u64,
+    /// Attempts that failed there since the current leader was elected.
+    #[prost(uint64, tag = "10")]
+    pub tasks_failed: u64,
+    /// What jobs can require of it.
+    #[prost(string, repeated, tag = "11")]
+    pub capabilities: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Absent: it has not reported any to the current leader.
+    #[prost(message, optional, tag = "12")]
+    pub load: ::core::option::Option<WorkerLoad>,
+    /// Ids of the jobs whose tasks it runs.
+    #[prost(string, repeated, tag = "13")]
+    pub jobs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The load of a worker's container, or else of its machine, within the last seconds.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WorkerLoad {
+    /// Processor time a second, in thousandths of a core.
+    #[prost(uint32, tag = "1")]
+    pub busy_millicores: u32,
+    /// Number of cores that the worker may use.
+    #[prost(uint32, tag = "2")]
+    pub cores: u32,
+    /// Memory in use, without the cache of files that the kernel can drop.
+    #[prost(uint64, tag = "3")]
+    pub used_memory_bytes: u64,
+    #[prost(uint64, tag = "4")]
+    pub memory_bytes: u64,
+    /// Free space on the disk of its scratch. Absent: unknown.
+    #[prost(uint64, optional, tag = "5")]
+    pub free_scratch_bytes: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DrainRequest {
+    /// Name of the worker.
+    #[prost(string, tag = "1")]
+    pub worker: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DrainResponse {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AppsRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AppsResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub apps: ::prost::alloc::vec::Vec<AppInfo>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AppInfo {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Always empty.
+    #[prost(string, repeated, tag = "2")]
+    pub digests: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Number of workers that offer the app.
+    #[prost(uint32, tag = "3")]
+    pub workers: u32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupRequest {
+    /// Name among the cluster's backups: 1 to 64 letters, digits, '.', '-' and '\_'. The first is not '.'. The name
+    /// "latest" and names like generated ones are rejected. Empty: a name is generated from the time and `applied`.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Number of backups with generated names to keep, this one included. Older ones are removed. 0: none is removed.
+    #[prost(uint32, tag = "2")]
+    pub keep: u32,
+}
+/// Description of a backup.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupInfo {
+    /// Name of its object in the store.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Id of the cluster: 16 hexadecimal digits. Empty: the object cannot be read as a backup.
+    #[prost(string, tag = "2")]
+    pub cluster: ::prost::alloc::string::String,
+    /// Log index of the last command in the backup.
+    #[prost(uint64, tag = "3")]
+    pub applied: u64,
+    /// When it was taken, in milliseconds since 1970 by the master's clock.
+    #[prost(uint64, tag = "4")]
+    pub time_ms: u64,
+    /// Size of its object.
+    #[prost(uint64, tag = "5")]
+    pub bytes: u64,
+    /// Version of the program that took it.
+    #[prost(string, tag = "6")]
+    pub version: ::prost::alloc::string::String,
+    /// Feature level that a program needs to read it.
+    #[prost(uint32, tag = "7")]
+    pub feature_level: u32,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupsRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BackupsResponse {
+    /// The newest 1,000 backups, oldest first.
+    #[prost(message, repeated, tag = "1")]
+    pub backups: ::prost::alloc::vec::Vec<BackupInfo>,
+}
+/// Generated client implementations.
+#[cfg(feature = "grpc")]
+pub mod cluster_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+        clippy::double_must_use,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    #[derive(Debug, Clone)]
+    pub struct ClusterClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl ClusterClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> ClusterClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> ClusterClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            ClusterClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Returns the masters and their logs, and the numbers of workers, slots and jobs.
+        pub async fn status(
+            &mut self,
+            request: impl tonic::IntoRequest<super::StatusRequest>,
+        ) -> std::result::Result<tonic::Response<super::ClusterStatus>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/gristmill.v1.Cluster/Status",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("gristmill.v1.Cluster", "Status"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lists workers by name.
+        pub async fn workers(
+            &mut self,
+            request: impl tonic::IntoRequest<super::WorkersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::WorkersResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/gristmill.v1.Cluster/Workers",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("gristmill.v1.Cluster", "Workers"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Drains a worker. It gives its running tasks back, gets no others, hands over the results that jobs still need, and
+        /// then exits.
+        pub async fn drain(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DrainRequest>,
+        ) -> std::result::Result<tonic::Response<super::DrainResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/gristmill.v1.Cluster/Drain",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("gristmill.v1.Cluster", "Drain"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lists the apps that workers offer.
+        pub async fn apps(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AppsRequest>,
+        ) -> std::result::Result<tonic::Response<super::AppsResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/gristmill.v1.Cluster/Apps",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("gristmill.v1.Cluster", "Apps"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Writes a snapshot of the replicated state to the cluster's store. It contains no other files of the store, but the
+        /// verifiers of passwords and the keys that sign tokens. This may take minutes: set a deadline.
+        pub async fn backup(
+            &mut self,
+            request: impl tonic::IntoRequest<super::BackupRequest>,
+        ) -> std::result::Result<tonic::Response<super::BackupInfo>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/gristmill.v1.Cluster/Backup",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("gristmill.v1.Cluster", "Backup"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lists the backups of this cluster in its store.
+        pub async fn backups(
+            &mut self,
+            request: impl tonic::IntoRequest<super::BackupsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::BackupsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/gristmill.v1.Cluster/Backups",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("gristmill.v1.Cluster", "Backups"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+#[cfg(feature = "grpc")]
+pub mod cluster_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+        clippy::double_must_use,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with ClusterServer.
+    pub trait Cluster: std::marker::Send + std::marker::Sync + 'static {
+        /// Returns the masters and their logs, and the numbers of workers, slots and jobs.
+        fn status(
+            &self,
+            request: tonic::Request<super::StatusRequest>,
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::ClusterStatus>, tonic::Status>> + Send;
+        /// Lists workers by name.
+        fn workers(
+            &self,
+            request: tonic::Request<super::WorkersRequest>,
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::WorkersResponse>, tonic::Status>> + Send;
+        /// Drains a worker. It gives its running tasks back, gets no others, hands over the results that jobs still need, and
+        /// then exits.
+        fn drain(
+            &self,
+            request: tonic::Request<super::DrainRequest>,
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::DrainResponse>, tonic::Status>> + Send;
+        /// Lists the apps that workers offer.
+        fn apps(
+            &self,
+            request: tonic::Request<super::AppsRequest>,
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::AppsResponse>, tonic::Status>> + Send;
+        /// Writes a snapshot of the replicated state to the cluster's store. It contains no other files of the store, but the
+        /// verifiers of passwords and the keys that sign tokens. This may take minutes: set a deadline.
+        fn backup(
+            &self,
+            request: tonic::Request<super::BackupRequest>,
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::BackupInfo>, tonic::Status>> + Send;
+        /// Lists the backups of this cluster in its store.
+        fn backups(
+            &self,
+            request: tonic::Request<super::BackupsRequest>,
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::BackupsResponse>, tonic::Status>> + Send;
+    }
+    #[derive(Debug)]
+    pub struct ClusterServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> ClusterServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for ClusterServer<T>
+    where
+        T: Cluster,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/gristmill.v1.Cluster/Status" => {
+                    #[allow(non_camel_case_types)]
+                    struct StatusSvc<T: Cluster>(pub Arc<T>);
+                    impl<T: Cluster> tonic::server::UnaryService<super::StatusRequest>
+                    for StatusSvc<T> {
+                        type Response = super::ClusterStatus;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::StatusRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Cluster>::status(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = StatusSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/gristmill.v1.Cluster/Workers" => {
+                    #[allow(non_camel_case_types)]
+                    struct WorkersSvc<T: Cluster>(pub Arc<T>);
+                    impl<T: Cluster> tonic::server::UnaryService<super::WorkersRequest>
+                    for WorkersSvc<T> {
+                        type Response = super::WorkersResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WorkersRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Cluster>::workers(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = WorkersSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/gristmill.v1.Cluster/Drain" => {
+                    #[allow(non_camel_case_types)]
+                    struct DrainSvc<T: Cluster>(pub Arc<T>);
+                    impl<T: Cluster> tonic::server::UnaryService<super::DrainRequest>
+                    for DrainSvc<T> {
+                        type Response = super::DrainResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DrainRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Cluster>::drain(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DrainSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/gristmill.v1.Cluster/Apps" => {
+                    #[allow(non_camel_case_types)]
+                    struct AppsSvc<T: Cluster>(pub Arc<T>);
+                    impl<T: Cluster> tonic::server::UnaryService<super::AppsRequest>
+                    for AppsSvc<T> {
+                        type Response = super::AppsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AppsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Cluster>::apps(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AppsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/gristmill.v1.Cluster/Backup" => {
+                    #[allow(non_camel_case_types)]
+                    struct BackupSvc<T: Cluster>(pub Arc<T>);
+                    impl<T: Cluster> tonic::server::UnaryService<super::BackupRequest>
+                    for BackupSvc<T> {
+                        type Response = super::BackupInfo;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::BackupRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Cluster>::backup(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = BackupSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/gristmill.v1.Cluster/Backups" => {
+                    #[allow(non_camel_case_types)]
+                    struct BackupsSvc<T: Cluster>(pub Arc<T>);
+                    impl<T: Cluster> tonic::server::UnaryService<super::BackupsRequest>
+                    for BackupsSvc<T> {
+                        type Response = super::BackupsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::BackupsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Cluster>::backups(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = BackupsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for ClusterServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "gristmill.v1.Cluster";
+    impl<T> tonic::server::NamedService for ClusterServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
 /// A job to run. Unless stated otherwise, the zero value of a field selects the default. At most 64 KiB encoded,
 /// including the jobs that follow in `then`.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2704,7 +3547,8 @@ pub struct JobSpec {
     /// all of them are reserved from the beginning.
     #[prost(message, optional, boxed, tag = "13")]
     pub then: ::core::option::Option<::prost::alloc::boxed::Box<JobSpec>>,
-    /// Labels for the user's own purposes: at most 32, with keys of at most 63 bytes and values of at most 255.
+    /// Labels for the user's own purposes: at most 32, with keys of at most 63 bytes and values of at most 255. Lists and
+    /// pages show the label "name" as the job's name.
     #[prost(btree_map = "string, string", tag = "14")]
     pub labels: ::prost::alloc::collections::BTreeMap<
         ::prost::alloc::string::String,
@@ -3004,7 +3848,8 @@ pub struct JobStatus {
     #[prost(message, repeated, tag = "22")]
     pub heaviest: ::prost::alloc::vec::Vec<HeavyKey>,
     /// The steps of a job that has some, in order. It runs them as passes, one after the other. Each pass is a job that is
-    /// not listed. Tasks, output figures and notices above are those of the latest pass.
+    /// not listed. Tasks, output figures and notices above are those of the latest pass, and `heaviest` is that of the
+    /// latest pass that had any.
     #[prost(message, repeated, tag = "23")]
     pub steps: ::prost::alloc::vec::Vec<StepStatus>,
     /// The latest pass of a job with steps.
@@ -3019,6 +3864,65 @@ pub struct JobStatus {
         ::prost::alloc::string::String,
         i64,
     >,
+    /// For a Dataset of Python: what its functions have done, in the order in which records pass them. Each finished task
+    /// counts, and running tasks add what they have done so far. At most 32. Empty below feature level 10.
+    #[prost(message, repeated, tag = "27")]
+    pub functions: ::prost::alloc::vec::Vec<FunctionFigures>,
+}
+/// What a function of a Dataset has done, or where its interpreters have spent other time.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FunctionFigures {
+    /// With its file and line, such as "price (orders.py, line 12)". At most 120 bytes.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Number of its step, counted from 1. 0: it is no function of the user, but work such as "reading".
+    #[prost(uint32, tag = "2")]
+    pub step: u32,
+    /// Its place in the step, counted from 1. 0: its rows and calls are not counted, as for a reducer.
+    #[prost(uint32, tag = "3")]
+    pub position: u32,
+    /// Rows with which it has finished.
+    #[prost(uint64, tag = "4")]
+    pub rows_in: u64,
+    /// Rows that it has returned or kept.
+    #[prost(uint64, tag = "5")]
+    pub rows_out: u64,
+    /// Calls that were made, including retries. A function over batches has a call for each batch.
+    #[prost(uint64, tag = "6")]
+    pub calls: u64,
+    /// Calls that were not made, because a checkpoint had their results.
+    #[prost(uint64, tag = "7")]
+    pub reused: u64,
+    /// Calls that repeated a failed one.
+    #[prost(uint64, tag = "8")]
+    pub retried: u64,
+    /// Calls that raised an exception, after which the task went on.
+    #[prost(uint64, tag = "9")]
+    pub failed: u64,
+    /// Time that interpreters have spent in it, in milliseconds. It is sampled 50 times a second.
+    #[prost(uint64, tag = "10")]
+    pub busy_ms: u64,
+    /// Time for which its passes have run, in milliseconds. Its rate is `rows_in` divided by this.
+    #[prost(uint64, tag = "11")]
+    pub duration_ms: u64,
+    /// The source lines with the most time, each with its milliseconds. At most 3.
+    #[prost(message, repeated, tag = "12")]
+    pub lines: ::prost::alloc::vec::Vec<FigureDetail>,
+    /// The commonest kinds of errors, each with its number of calls. At most 3.
+    #[prost(message, repeated, tag = "13")]
+    pub errors: ::prost::alloc::vec::Vec<FigureDetail>,
+}
+/// A source line or a kind of error, with its share of a figure.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FigureDetail {
+    /// Such as "orders.py, line 14", or "KeyError (orders.py, line 14)". At most 120 bytes.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// For an error: the text of one of them. At most 200 bytes.
+    #[prost(string, tag = "2")]
+    pub example: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub amount: u64,
 }
 /// A step of a job.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -3067,6 +3971,9 @@ pub struct PassStatus {
     /// Its step and round, such as "step ranks, round 3".
     #[prost(string, tag = "2")]
     pub label: ::prost::alloc::string::String,
+    /// When its tasks were planned, in milliseconds since 1970. 0: not yet.
+    #[prost(uint64, tag = "3")]
+    pub started_ms: u64,
 }
 /// A key with many values.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -5980,825 +6887,6 @@ pub mod apps_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "gristmill.v1.Apps";
     impl<T> tonic::server::NamedService for AppsServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
-    }
-}
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct StatusRequest {}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ClusterStatus {
-    /// Id of the cluster: 16 hexadecimal digits.
-    #[prost(string, tag = "1")]
-    pub cluster: ::prost::alloc::string::String,
-    #[prost(message, repeated, tag = "2")]
-    pub masters: ::prost::alloc::vec::Vec<MasterStatus>,
-    #[prost(uint64, tag = "3")]
-    pub term: u64,
-    /// Index of the last log entry that the answering master has applied.
-    #[prost(uint64, tag = "4")]
-    pub applied: u64,
-    #[prost(uint32, tag = "5")]
-    pub workers: u32,
-    #[prost(uint32, tag = "6")]
-    pub slots: u32,
-    #[prost(uint32, tag = "7")]
-    pub busy_slots: u32,
-    #[prost(uint32, tag = "8")]
-    pub queued_jobs: u32,
-    #[prost(uint32, tag = "9")]
-    pub running_jobs: u32,
-    /// Digest of the replicated state at `applied`, in hexadecimal.
-    #[prost(string, tag = "10")]
-    pub state_digest: ::prost::alloc::string::String,
-    #[prost(string, tag = "11")]
-    pub version: ::prost::alloc::string::String,
-    #[prost(uint32, tag = "12")]
-    pub feature_level: u32,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct MasterStatus {
-    /// 16 hexadecimal digits.
-    #[prost(string, tag = "1")]
-    pub id: ::prost::alloc::string::String,
-    #[prost(string, tag = "2")]
-    pub address: ::prost::alloc::string::String,
-    #[prost(bool, tag = "3")]
-    pub leader: bool,
-    #[prost(bool, tag = "4")]
-    pub voter: bool,
-    /// Index of the last log entry that this master is known to have. 0: unknown. Its lag is the difference to the
-    /// leader's value.
-    #[prost(uint64, tag = "5")]
-    pub matched: u64,
-    /// Bytes of its log on disk, as it reports them. 0: it did not answer, and the fields below are 0 too.
-    #[prost(uint64, tag = "6")]
-    pub log_bytes: u64,
-    /// Entries in its log that are not in its newest snapshot.
-    #[prost(uint64, tag = "7")]
-    pub log_entries: u64,
-    /// Bytes of its newest snapshot. 0: there is none yet.
-    #[prost(uint64, tag = "8")]
-    pub snapshot_bytes: u64,
-}
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct WorkersRequest {}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct WorkersResponse {
-    #[prost(message, repeated, tag = "1")]
-    pub workers: ::prost::alloc::vec::Vec<Worker>,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Worker {
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    #[prost(string, tag = "2")]
-    pub address: ::prost::alloc::string::String,
-    /// Id of the worker's registration. Never reused.
-    #[prost(uint64, tag = "3")]
-    pub incarnation: u64,
-    #[prost(uint32, tag = "4")]
-    pub slots: u32,
-    #[prost(uint32, tag = "5")]
-    pub busy_slots: u32,
-    /// "ready", "draining" or "set aside". A worker is set aside for some minutes when several tasks in a row fail there.
-    #[prost(string, tag = "6")]
-    pub state: ::prost::alloc::string::String,
-    /// Milliseconds since the leader last heard from it.
-    #[prost(uint64, tag = "7")]
-    pub silent_ms: u64,
-    #[prost(string, repeated, tag = "8")]
-    pub apps: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Attempts that succeeded there since the current leader was elected.
-    #[prost(uint64, tag = "9")]
-    pub tasks_done: u64,
-    /// Attempts that failed there since the current leader was elected.
-    #[prost(uint64, tag = "10")]
-    pub tasks_failed: u64,
-    /// What jobs can require of it.
-    #[prost(string, repeated, tag = "11")]
-    pub capabilities: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct DrainRequest {
-    /// Name of the worker.
-    #[prost(string, tag = "1")]
-    pub worker: ::prost::alloc::string::String,
-}
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct DrainResponse {}
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct AppsRequest {}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct AppsResponse {
-    #[prost(message, repeated, tag = "1")]
-    pub apps: ::prost::alloc::vec::Vec<AppInfo>,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct AppInfo {
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// Always empty.
-    #[prost(string, repeated, tag = "2")]
-    pub digests: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Number of workers that offer the app.
-    #[prost(uint32, tag = "3")]
-    pub workers: u32,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct BackupRequest {
-    /// Name among the cluster's backups: 1 to 64 letters, digits, '.', '-' and '\_'. The first is not '.'. The name
-    /// "latest" and names like generated ones are rejected. Empty: a name is generated from the time and `applied`.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// Number of backups with generated names to keep, this one included. Older ones are removed. 0: none is removed.
-    #[prost(uint32, tag = "2")]
-    pub keep: u32,
-}
-/// Description of a backup.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct BackupInfo {
-    /// Name of its object in the store.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// Id of the cluster: 16 hexadecimal digits. Empty: the object cannot be read as a backup.
-    #[prost(string, tag = "2")]
-    pub cluster: ::prost::alloc::string::String,
-    /// Log index of the last command in the backup.
-    #[prost(uint64, tag = "3")]
-    pub applied: u64,
-    /// When it was taken, in milliseconds since 1970 by the master's clock.
-    #[prost(uint64, tag = "4")]
-    pub time_ms: u64,
-    /// Size of its object.
-    #[prost(uint64, tag = "5")]
-    pub bytes: u64,
-    /// Version of the program that took it.
-    #[prost(string, tag = "6")]
-    pub version: ::prost::alloc::string::String,
-    /// Feature level that a program needs to read it.
-    #[prost(uint32, tag = "7")]
-    pub feature_level: u32,
-}
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct BackupsRequest {}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct BackupsResponse {
-    /// The newest 1,000 backups, oldest first.
-    #[prost(message, repeated, tag = "1")]
-    pub backups: ::prost::alloc::vec::Vec<BackupInfo>,
-}
-/// Generated client implementations.
-#[cfg(feature = "grpc")]
-pub mod cluster_client {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-        clippy::double_must_use,
-    )]
-    use tonic::codegen::*;
-    use tonic::codegen::http::Uri;
-    #[derive(Debug, Clone)]
-    pub struct ClusterClient<T> {
-        inner: tonic::client::Grpc<T>,
-    }
-    impl ClusterClient<tonic::transport::Channel> {
-        /// Attempt to create a new client by connecting to a given endpoint.
-        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
-        where
-            D: TryInto<tonic::transport::Endpoint>,
-            D::Error: Into<StdError>,
-        {
-            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
-            Ok(Self::new(conn))
-        }
-    }
-    impl<T> ClusterClient<T>
-    where
-        T: tonic::client::GrpcService<tonic::body::Body>,
-        T::Error: Into<StdError>,
-        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
-        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
-    {
-        pub fn new(inner: T) -> Self {
-            let inner = tonic::client::Grpc::new(inner);
-            Self { inner }
-        }
-        pub fn with_origin(inner: T, origin: Uri) -> Self {
-            let inner = tonic::client::Grpc::with_origin(inner, origin);
-            Self { inner }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> ClusterClient<InterceptedService<T, F>>
-        where
-            F: tonic::service::Interceptor,
-            T::ResponseBody: Default,
-            T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
-        {
-            ClusterClient::new(InterceptedService::new(inner, interceptor))
-        }
-        /// Compress requests with the given encoding.
-        ///
-        /// This requires the server to support it otherwise it might respond with an
-        /// error.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.send_compressed(encoding);
-            self
-        }
-        /// Enable decompressing responses.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.accept_compressed(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_decoding_message_size(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_encoding_message_size(limit);
-            self
-        }
-        /// Returns the masters and their logs, and the numbers of workers, slots and jobs.
-        pub async fn status(
-            &mut self,
-            request: impl tonic::IntoRequest<super::StatusRequest>,
-        ) -> std::result::Result<tonic::Response<super::ClusterStatus>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/gristmill.v1.Cluster/Status",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("gristmill.v1.Cluster", "Status"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Lists workers by name.
-        pub async fn workers(
-            &mut self,
-            request: impl tonic::IntoRequest<super::WorkersRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::WorkersResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/gristmill.v1.Cluster/Workers",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("gristmill.v1.Cluster", "Workers"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Drains a worker. It gives its running tasks back, gets no others, hands over the results that jobs still need, and
-        /// then exits.
-        pub async fn drain(
-            &mut self,
-            request: impl tonic::IntoRequest<super::DrainRequest>,
-        ) -> std::result::Result<tonic::Response<super::DrainResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/gristmill.v1.Cluster/Drain",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("gristmill.v1.Cluster", "Drain"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Lists the apps that workers offer.
-        pub async fn apps(
-            &mut self,
-            request: impl tonic::IntoRequest<super::AppsRequest>,
-        ) -> std::result::Result<tonic::Response<super::AppsResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/gristmill.v1.Cluster/Apps",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("gristmill.v1.Cluster", "Apps"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Writes a snapshot of the replicated state to the cluster's store. It contains no other files of the store, but the
-        /// verifiers of passwords and the keys that sign tokens. This may take minutes: set a deadline.
-        pub async fn backup(
-            &mut self,
-            request: impl tonic::IntoRequest<super::BackupRequest>,
-        ) -> std::result::Result<tonic::Response<super::BackupInfo>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/gristmill.v1.Cluster/Backup",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("gristmill.v1.Cluster", "Backup"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Lists the backups of this cluster in its store.
-        pub async fn backups(
-            &mut self,
-            request: impl tonic::IntoRequest<super::BackupsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::BackupsResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/gristmill.v1.Cluster/Backups",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("gristmill.v1.Cluster", "Backups"));
-            self.inner.unary(req, path, codec).await
-        }
-    }
-}
-/// Generated server implementations.
-#[cfg(feature = "grpc")]
-pub mod cluster_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-        clippy::double_must_use,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with ClusterServer.
-    pub trait Cluster: std::marker::Send + std::marker::Sync + 'static {
-        /// Returns the masters and their logs, and the numbers of workers, slots and jobs.
-        fn status(
-            &self,
-            request: tonic::Request<super::StatusRequest>,
-        ) -> impl Future<Output = std::result::Result<tonic::Response<super::ClusterStatus>, tonic::Status>> + Send;
-        /// Lists workers by name.
-        fn workers(
-            &self,
-            request: tonic::Request<super::WorkersRequest>,
-        ) -> impl Future<Output = std::result::Result<tonic::Response<super::WorkersResponse>, tonic::Status>> + Send;
-        /// Drains a worker. It gives its running tasks back, gets no others, hands over the results that jobs still need, and
-        /// then exits.
-        fn drain(
-            &self,
-            request: tonic::Request<super::DrainRequest>,
-        ) -> impl Future<Output = std::result::Result<tonic::Response<super::DrainResponse>, tonic::Status>> + Send;
-        /// Lists the apps that workers offer.
-        fn apps(
-            &self,
-            request: tonic::Request<super::AppsRequest>,
-        ) -> impl Future<Output = std::result::Result<tonic::Response<super::AppsResponse>, tonic::Status>> + Send;
-        /// Writes a snapshot of the replicated state to the cluster's store. It contains no other files of the store, but the
-        /// verifiers of passwords and the keys that sign tokens. This may take minutes: set a deadline.
-        fn backup(
-            &self,
-            request: tonic::Request<super::BackupRequest>,
-        ) -> impl Future<Output = std::result::Result<tonic::Response<super::BackupInfo>, tonic::Status>> + Send;
-        /// Lists the backups of this cluster in its store.
-        fn backups(
-            &self,
-            request: tonic::Request<super::BackupsRequest>,
-        ) -> impl Future<Output = std::result::Result<tonic::Response<super::BackupsResponse>, tonic::Status>> + Send;
-    }
-    #[derive(Debug)]
-    pub struct ClusterServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
-    }
-    impl<T> ClusterServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
-            Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
-            }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
-            self
-        }
-        /// Compress responses with the given encoding, if the client supports it.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
-        }
-    }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for ClusterServer<T>
-    where
-        T: Cluster,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
-            Poll::Ready(Ok(()))
-        }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
-                "/gristmill.v1.Cluster/Status" => {
-                    #[allow(non_camel_case_types)]
-                    struct StatusSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::StatusRequest>
-                    for StatusSvc<T> {
-                        type Response = super::ClusterStatus;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::StatusRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Cluster>::status(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = StatusSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/gristmill.v1.Cluster/Workers" => {
-                    #[allow(non_camel_case_types)]
-                    struct WorkersSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::WorkersRequest>
-                    for WorkersSvc<T> {
-                        type Response = super::WorkersResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::WorkersRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Cluster>::workers(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = WorkersSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/gristmill.v1.Cluster/Drain" => {
-                    #[allow(non_camel_case_types)]
-                    struct DrainSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::DrainRequest>
-                    for DrainSvc<T> {
-                        type Response = super::DrainResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::DrainRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Cluster>::drain(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = DrainSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/gristmill.v1.Cluster/Apps" => {
-                    #[allow(non_camel_case_types)]
-                    struct AppsSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::AppsRequest>
-                    for AppsSvc<T> {
-                        type Response = super::AppsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::AppsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Cluster>::apps(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = AppsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/gristmill.v1.Cluster/Backup" => {
-                    #[allow(non_camel_case_types)]
-                    struct BackupSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::BackupRequest>
-                    for BackupSvc<T> {
-                        type Response = super::BackupInfo;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::BackupRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Cluster>::backup(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = BackupSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/gristmill.v1.Cluster/Backups" => {
-                    #[allow(non_camel_case_types)]
-                    struct BackupsSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::BackupsRequest>
-                    for BackupsSvc<T> {
-                        type Response = super::BackupsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::BackupsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Cluster>::backups(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = BackupsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
-            }
-        }
-    }
-    impl<T> Clone for ClusterServer<T> {
-        fn clone(&self) -> Self {
-            let inner = self.inner.clone();
-            Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
-            }
-        }
-    }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "gristmill.v1.Cluster";
-    impl<T> tonic::server::NamedService for ClusterServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

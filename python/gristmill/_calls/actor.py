@@ -31,7 +31,7 @@ from gristmill._calls.window import CHANGES_SHARED_OBJECT
 from gristmill._script import context, generators, process
 from gristmill._script.context import Scope
 from gristmill._script.user_warnings import note
-from gristmill._task import profile
+from gristmill._task import figures, profile
 from gristmill._task.tracebacks import described
 from gristmill._task.writer import Record, UserFunction
 
@@ -347,4 +347,4 @@ class Actor:
 
         times = profile.take()
         evidence_of_state = CHANGES_SHARED_OBJECT if self.changed_shared_object else None
-        return Reply(outcomes, seconds, times, evidence_of_state)
+        return Reply(outcomes, seconds, times, evidence_of_state, figures.take())

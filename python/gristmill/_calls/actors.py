@@ -31,7 +31,7 @@ from gristmill._calls.window import (
 from gristmill._codec.batches import Empty
 from gristmill._script.failures import Forwarded, UserError
 from gristmill._script.user_warnings import note, warn
-from gristmill._task import profile
+from gristmill._task import figures, profile
 from gristmill._task.frames import Answer, Site
 from gristmill._task.task import Task
 from gristmill._task.writer import Record, Records, Writer
@@ -155,7 +155,7 @@ class Actors(Window):
 
     def write(self, records: Records) -> None:
         # A turn of this loop may consume further records after `first`.
-        records = iter(records)
+        records = self.received.counting(records)
         for first in records:
             if type(first) is Empty:
                 continue
@@ -299,6 +299,7 @@ class Actors(Window):
             return False
 
         profile.merge(reply.times)
+        figures.merge(reply.incidents)
         self.measure(reply.outcomes)
         seconds_per_call = reply.seconds / calls_in(reply.outcomes)
         self.seconds = max(seconds_per_call, SECONDS_DECAY * self.seconds)

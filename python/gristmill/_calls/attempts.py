@@ -267,11 +267,13 @@ class Attempts:
 
         If all retries fail, skips the record or raises the last error.
         """
+        self.function.count_failure(error)
         for retry in range(self.function.retries):
             if not self.function.is_retried(error):
                 break
 
             time.sleep(backoff(retry))
+            self.function.count_retry()
             counts_before = self.scope.counts.copy()
             try:
                 self.retried = [restored(original)]
@@ -280,6 +282,7 @@ class Attempts:
                 if not is_record_error(retry_error):
                     raise
                 self.scope.reset(counts_before)
+                self.function.count_failure(retry_error)
                 error = retry_error
             else:
                 if self.verdict:
@@ -290,7 +293,9 @@ class Attempts:
         if not self.function.skips:
             raise error
         if self.function.is_divisible and len(record) > 1:
-            smaller_batches = (half for half, _ in halves(record))
+            smaller_batches = [half for half, _ in halves(record)]
+            for _ in smaller_batches:
+                self.function.count_retry()
             return self.held(self.apply(smaller_batches), must_end=False)
 
         reason = reason_of(error)

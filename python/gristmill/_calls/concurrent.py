@@ -421,6 +421,7 @@ class Concurrent:
                 except BaseException as error:
                     if self.is_cancelled or not is_record_error(error):
                         raise
+                    function.count_failure(error)
                     is_last = retry == function.retries or not function.is_retried(error)
                     if is_last and not function.skips:
                         lane.has_failed = True
@@ -430,12 +431,14 @@ class Concurrent:
                 if skip_reason:
                     break
                 await lane.pause(backoff(retry))
+                function.count_retry()
 
             scope = Scope(item.file)
             record = unpacked(item.data)
             parts = []
             if function.is_divisible:
                 for half, _ in halves(record):
+                    function.count_retry()
                     half_item = Item(packed(half, is_batch=True), item.file, key=b"")
                     part = await self.attempts(call, lane, half_item)
                     parts.append(part.results)

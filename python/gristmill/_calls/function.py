@@ -20,7 +20,7 @@ from gristmill._codec.tables import fields_of, items_of, missing_column
 from gristmill._script.failures import UserError
 from gristmill._script.subscripts import Proof, proof_of
 from gristmill._script.values import shown
-from gristmill._task import profile
+from gristmill._task import figures, profile
 from gristmill._task.writer import Record, Records, UserFunction
 
 # Turns a record and the function's return value into results. A tuple or a list is complete; an
@@ -180,6 +180,12 @@ class Function(NamedTuple):
         if self.method == "map_values":
             return self.results_of(as_pair(record), None)
         return self.results_of(record, None)
+
+    def count_failure(self, error: BaseException) -> None:
+        figures.count_failure(self.call, error, status_of(error))
+
+    def count_retry(self) -> None:
+        figures.count_retry(self.call)
 
     def is_retried(self, error: BaseException) -> bool:
         if self.retry_on is None:

@@ -45,7 +45,7 @@ from gristmill._script.failures import Restart
 from gristmill._script.state import Summary, Watch, changed
 from gristmill._script.user_warnings import note, warn
 from gristmill._script.values import IMMUTABLE
-from gristmill._task import profile
+from gristmill._task import figures, profile
 from gristmill._task.frames import TICKET, Answer, Site, Up
 from gristmill._task.position import Place
 from gristmill._task.task import Task
@@ -205,8 +205,10 @@ class Helpers(Window):
         return tasks <= 1 and not self.has_shared and not has_reused
 
     def write(self, records: Records) -> None:
+        source = iter(records)
+        records = self.received.counting(source)
+
         # A turn of this loop may consume further records after `first`.
-        records = iter(records)
         for first in records:
             if self.helper_count and self.share(first):
                 continue
@@ -219,7 +221,7 @@ class Helpers(Window):
             if saved_calls and saved_calls.has_calls():
                 # Look up each record before it is called.
                 self.stretch_length = 1
-                is_replayed = self.replay(saved_calls, first, records)
+                is_replayed = self.replay(saved_calls, first, records, source)
                 if is_replayed:
                     continue
 
@@ -282,16 +284,24 @@ class Helpers(Window):
             self.may_share = False
         return self.results(outcome)
 
-    def replay(self, saved_calls: SavedCalls, record: Record, later: Iterator[Record]) -> bool:
+    def replay(
+        self,
+        saved_calls: SavedCalls,
+        record: Record,
+        later: Iterator[Record],
+        source: Iterator[Record],
+    ) -> bool:
         """Writes a record's saved results, and maybe those of later records. Returns whether the
         record has any.
+
+        `source` is the iterator whose records `later` counts. Only it can be copied to look ahead.
         """
         if type(record) is Empty:
             return False
 
         # If records share objects, a call may still change the later ones.
         may_look_ahead = self.aliases is None
-        if may_look_ahead and saved_calls.look_ahead(record, later):
+        if may_look_ahead and saved_calls.look_ahead(record, source):
             self.out.write(saved_calls.replayed(record, later, self.results))
             return True
 
@@ -451,7 +461,7 @@ class Helpers(Window):
         times = profile.take()
         if not evidence_of_state:
             evidence_of_state = self.change_since(piece.state)
-        return Reply(outcomes, seconds, times, evidence_of_state)
+        return Reply(outcomes, seconds, times, evidence_of_state, figures.take())
 
     def change_since(self, state: Summary | None) -> str | None:
         if not state:
@@ -707,6 +717,7 @@ class Helpers(Window):
 
     def receive(self, pending: Pending, reply: Reply) -> None:
         profile.merge(reply.times)
+        figures.merge(reply.incidents)
         pending.outcomes = deque(reply.outcomes)
         if not reply.outcomes:
             self.refusals += 1

@@ -14,6 +14,7 @@ from typing import Callable, Iterator, NamedTuple, Sequence
 from gristmill._script.context import Tally
 from gristmill._script.failures import Failure
 from gristmill._script.state import Summary
+from gristmill._task.figures import Incident
 from gristmill._task.writer import Record
 
 # Bytes of results at which a reply is full. An actor then starts another reply, whereas a helper
@@ -73,6 +74,8 @@ class Reply(NamedTuple):
     # If set, the reason why the results might differ from calling the function on each record in
     # order.
     evidence_of_state: str | None = None
+    # The failures and retries since the last reply.
+    incidents: Sequence[Incident] = ()
 
     @classmethod
     def empty(cls) -> Reply:
@@ -81,13 +84,14 @@ class Reply(NamedTuple):
     def packed(self) -> bytes:
         # marshal accepts only plain tuples.
         outcomes = list(map(tuple, self.outcomes))
-        return marshal.dumps((outcomes, self.seconds, self.times, self.evidence_of_state))
+        other_fields = self.seconds, self.times, self.evidence_of_state, list(self.incidents)
+        return marshal.dumps((outcomes, *other_fields))
 
 
 def reply_of(data: bytes | memoryview) -> Reply:
-    plain_outcomes, seconds, times, evidence_of_state = marshal.loads(data)
+    plain_outcomes, *other_fields = marshal.loads(data)
     outcomes = list(map(Outcome._make, plain_outcomes))
-    return Reply(outcomes, seconds, times, evidence_of_state)
+    return Reply(outcomes, *other_fields)
 
 
 class Piece(NamedTuple):

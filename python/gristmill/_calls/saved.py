@@ -160,6 +160,7 @@ class SavedCalls:
         # The values that were taken for the next records.
         self.ahead: deque[Any] = deque()
         self.has_reused = False
+        self.reused = 0
         self.has_announced_calls = False
         self.has_announced_unsaved = False
 
@@ -397,6 +398,7 @@ class SavedCalls:
     # Telling the user.
 
     def count_reused(self, count: int) -> None:
+        self.reused += count
         if count and not self.has_reused:
             self.has_reused = True
             self.note(REUSING)

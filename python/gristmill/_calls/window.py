@@ -20,6 +20,7 @@ from gristmill._calls.saved import SavedCalls
 from gristmill._calls.verdicts import Verdict
 from gristmill._script.context import Skip
 from gristmill._script.failures import Forwarded
+from gristmill._task.figures import Count
 from gristmill._task.frames import ADDRESS, ANSWER, Answer, Site, Up
 from gristmill._task.position import Place, Progress
 from gristmill._task.task import Task
@@ -45,7 +46,7 @@ class Pending:
         # The offset of each record in the task's input, and the task's progress at the first
         # record.
         self.offsets: list[int] = []
-        self.progress: Progress = 0, 0.0
+        self.progress: Progress = 0
 
         # With a cursor: the table row of each record, by `id` of its item.
         self.places: dict[int, Place] = {}
@@ -102,6 +103,8 @@ class Window(Writer):
         self.piece_numbers = itertools.count()
         self.current = Pending(next(self.piece_numbers))
         self.pending: deque[Pending] = deque()
+        # Counts the records that it receives.
+        self.received = Count()
         task.windows.append(self)
         self.cursor = task.cursor
         if self.cursor:
@@ -236,6 +239,11 @@ class Window(Writer):
 
     def is_idle(self) -> bool:
         return not (self.pending or self.current.items)
+
+    def held(self) -> int:
+        """The number of records whose results have not been written yet."""
+        # Copy the queue, because the heartbeat thread calls this while the task changes it.
+        return self.current.record_count + sum(piece.record_count for piece in list(self.pending))
 
     def move_cursor(self, place: Place | None) -> Place | None:
         """Moves the cursor to `place`, and returns its previous place."""

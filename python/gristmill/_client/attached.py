@@ -47,7 +47,7 @@ def attached(connection: socket.socket) -> Iterator[tuple[Server, str]]:
     except Forwarded as error:
         forwarded = failure(
             {
-                "error": error.failure["what"],
+                "worded": [{"text": error.failure["what"]}],
                 "kind": "task",
                 "code": 3,
                 "exception": error.failure["exception"],

@@ -260,9 +260,10 @@ def completed(report: Report, progress: Progress) -> Report:
     if not error:
         return dict(report)
 
-    message = f"job {report['job']} has not completed: {error['message']}"
-    if error["next_step"]:
-        message += f"; {error['next_step']}"
+    what, next_step = error["worded"]
+    message = [{"text": f"job {report['job']} has not completed: "}, *what]
+    if next_step:
+        message += [{"text": "; "}, *next_step]
 
     exception = error["exception"] if error["kind"] == "task_failed" else None
-    raise failure({**error, "error": message, "exception": exception})
+    raise failure({**error, "worded": message, "exception": exception})

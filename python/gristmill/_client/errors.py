@@ -8,24 +8,10 @@ import linecache
 import re
 from typing import Any, Iterator, Mapping
 
+from gristmill._client.advice import advice_in, worded
 from gristmill._script.values import shown
 from gristmill._task import raised
 
-# Command-line flags in the program's messages, which are rewritten as Python arguments.
-FLAGS = re.compile(
-    r"--(overwrite|append|replace-partitions|partition-by|network|skip-bad-records|memory|temp-dir"
-    r"|encoding|columns|only-new)\b( [A-Z]+\b)?"
-)
-TABLE_CHOICES = {
-    "--changed accept": 'changed="accept"',
-    "--changed redo": 'changed="redo"',
-    "--moved yes": "moved=True",
-    "--moved no": "moved=False",
-    "--dropped skip": 'dropped="skip"',
-    "--dropped restore": 'dropped="restore"',
-}
-CSV_OPTION = re.compile(r"(?:--input-format )?\bcsv,(quote=none|escape=backslash)")
-AS_OPTION = r'options="\1" (for run: input_format="csv,\1")'
 FRAME = re.compile(r'^  File "(.*)", line (\d+), in .*$(?!\n    )', re.MULTILINE)
 # Exceptions that silently end a loop or a script. An action raises `TaskError` in their place.
 SILENT = (StopIteration, StopAsyncIteration, GeneratorExit, SystemExit)
@@ -51,6 +37,12 @@ class JobError(Exception):
         super().__init__(message)
         self.code = code
         """The exit code that the command line has for this failure."""
+        self.path: str | None = None
+        """The file or folder that the error is about. None for other errors, and on a cluster."""
+        self.offset: int | None = None
+        """The byte of that file, after decompression, at which a record could not be read."""
+        self.advice: list[str] = []
+        """The parts of the message that say which options would help."""
         # The `Action` attribute that caused the failure, and that a retry should turn off, or "".
         # See `UserError.caused_by`.
         self._caused_by = ""
@@ -216,16 +208,18 @@ def with_source(frame: re.Match[str]) -> str:
 def failure(report: Mapping[str, Any]) -> BaseException:
     """Builds the exception for a failure that the program reported.
 
-    `report` has the message, exit code and kind, and possibly the exception of a user function.
+    `report` has the message, exit code and kind, and possibly a place and the exception of a user
+    function.
     """
-    message = report["error"]
+    message = worded(report["worded"])
     exception = json.loads(report.get("exception") or "{}")
     error_class = KINDS.get(report["kind"], JobError)
-    text = CSV_OPTION.sub(AS_OPTION, message)
-    text = FLAGS.sub(as_argument, text)
-    for flag, argument in TABLE_CHOICES.items():
-        text = text.replace(flag, argument)
-    job_error = error_class(text, report["code"])
+    job_error = error_class(message, report["code"])
+    job_error.advice = advice_in(report["worded"])
+    if report.get("place"):
+        job_error.path = report["place"]["path"]
+        job_error.offset = report["place"]["offset"]
+
     job_error._caused_by = exception.get("caused_by", "")
     if "traceback" not in exception:
         return job_error
@@ -238,13 +232,6 @@ def failure(report: Mapping[str, Any]) -> BaseException:
     where = report.get("where", message)
     error.__cause__ = TaskTraceback(f"\n{traceback}\n\n{where}")
     return with_record(error, raised.unpacked(exception["record"]))
-
-
-def as_argument(flag: re.Match[str]) -> str:
-    name = flag[1].replace("-", "_")
-    if flag[1] in ("overwrite", "append", "replace-partitions", "network", "only-new"):
-        return f"{name}=True"
-    return f"{name}=..."
 
 
 def raise_as_job_error(

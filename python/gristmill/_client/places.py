@@ -83,6 +83,8 @@ class Place:
         # Python version of those workers.
         self._detaches = False
         self._unchecked: list[str] | None = None
+        # The user's name for its jobs on a cluster.
+        self._name: str | None = None
 
     def __enter__(self) -> Place:
         # Creating the place selected it globally, since it could not know that a `with` statement
@@ -350,6 +352,7 @@ def connect(
     *,
     at: str | None = None,
     tls_ca: Path | None = None,
+    name: str | None = None,
     python: str | None = None,
     priority: int | None = None,
     require: str | Sequence[str] = (),
@@ -376,6 +379,8 @@ def connect(
         at: The address of a master, instead of a context. Jobs use your login there, or a token in
             `GRISTMILL_TOKEN`.
         tls_ca: The certificate of the authority that has signed that master's.
+        name: What lists and pages call the jobs. By default your script and the action, as in
+            "nightly.py: write_parquet".
         python: An interpreter of the workers, such as "python3.12". By default they get the
             packages of your virtual environment.
         priority: From -100 to 100. Among your own jobs, the highest runs first.
@@ -430,6 +435,7 @@ def connect(
         retry_failed=retry_failed,
         seed=seed,
     )
+    place._name = None if name is None else str(name)
     place._detaches = detach
     place._variables = env
     is_python_path = python and "/" in python

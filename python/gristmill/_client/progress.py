@@ -1,5 +1,5 @@
-"""Shows a job's progress on one line of a terminal or notebook, and handles the warnings, logs and
-timings from its interpreters.
+"""Shows a job's progress and the figures of its functions in a terminal or notebook, and handles
+the warnings, logs and timings from its interpreters.
 """
 
 from __future__ import annotations
@@ -8,13 +8,15 @@ import json
 import shutil
 import sys
 import time
-from typing import Any
+from typing import Any, Mapping
 
+from gristmill._client import display
 from gristmill._script import logs, user_warnings
 
 # Seconds before progress is first shown, so that short jobs show none.
 DELAY = 0.5
 ERASE_LINE = "\r\x1b[K"
+ERASE_LINE_ABOVE = "\x1b[A\x1b[K"
 
 
 def is_notebook() -> bool:
@@ -35,8 +37,8 @@ class Progress:
         self.is_quiet = is_quiet
         self.is_shown = is_wanted and (is_notebook() or is_terminal())
         self.begun = time.monotonic()
-        # The line currently shown, and its display handle in a notebook.
-        self.line = ""
+        # The lines currently shown, and their display handle in a notebook.
+        self.lines: list[str] = []
         self.display: Any = None
         # Timings for the profile, as (function, line, seconds).
         self.times: list[tuple[str, str, float]] = []
@@ -45,18 +47,27 @@ class Progress:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self.show("")
+        self.show([])
 
-    def update(self, line: str) -> None:
-        if self.is_shown and time.monotonic() - self.begun > DELAY:
-            self.show(line)
+    def update(self, message: Mapping[str, Any]) -> None:
+        """Shows a message of the session. Figures stay after the last one if calls have failed."""
+        figures = message.get("figures", [])
+        if "progress" in message:
+            if self.is_shown and time.monotonic() - self.begun > DELAY:
+                self.show([message["progress"], *figures])
+            return
+
+        self.show([])
+        if self.is_shown and message.get("has_failed_calls"):
+            for line in figures:
+                self.note(line)
 
     def note(self, text: str) -> None:
         """Prints a note from the program, or a line that a user function has printed."""
         if self.is_quiet:
             return
 
-        self.show("")
+        self.show([])
         print(f"gristmill: {text}", file=sys.stderr)
 
     def issue(self, data: str) -> None:
@@ -73,23 +84,42 @@ class Progress:
                 self.note(f"job {message['job']}: {message['page']}")
             return
 
-        self.show("")
+        self.show([])
         if type(message) is dict:
             logs.issue(message)
         else:
             user_warnings.issue(data)
 
-    def show(self, line: str) -> None:
-        if line == self.line:
+    def show(self, lines: list[str]) -> None:
+        if lines == self.lines:
             return
 
-        self.line = line
         if not is_notebook():
-            # Truncate to the terminal's width, because a wrapped line could not be erased.
-            width = shutil.get_terminal_size().columns - 1
-            print(ERASE_LINE + line[:width], end="", file=sys.stderr, flush=True)
-        elif self.display:
-            self.display.update({"text/plain": line}, raw=True)
+            self.lines = self.draw(lines)
+            return
+
+        self.lines = lines
+        formats = {"text/plain": "\n".join(lines)}
+        if self.display:
+            self.display.update(formats, raw=True)
         else:
-            display = sys.modules["IPython.display"].display
-            self.display = display({"text/plain": line}, raw=True, display_id=True)
+            ipython_display = sys.modules["IPython.display"].display
+            self.display = ipython_display(formats, raw=True, display_id=True)
+
+    def draw(self, lines: list[str]) -> list[str]:
+        """Replaces the lines in the terminal. Returns those that fit."""
+        # A line that has wrapped, or has left the screen, could not be erased.
+        columns, rows = shutil.get_terminal_size()
+        lines = lines[: max(rows - 1, 1)]
+        fitted = [clipped(line, columns - 1) for line in lines]
+
+        erased = ERASE_LINE + ERASE_LINE_ABOVE * (len(self.lines) - 1)
+        print(erased + "\n".join(fitted), end="", file=sys.stderr, flush=True)
+        return lines
+
+
+def clipped(line: str, columns: int) -> str:
+    line = line[:columns]
+    while display.width(line) > columns:
+        line = line[:-1]
+    return line

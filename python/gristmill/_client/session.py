@@ -21,6 +21,7 @@ import threading
 import time
 from typing import Any, Callable, Mapping, Sequence
 
+from gristmill._client.advice import worded
 from gristmill._client.errors import JobError, failure
 from gristmill._client.progress import Progress
 from gristmill._script import context
@@ -105,8 +106,8 @@ def report_in(message: Mapping[str, Any]) -> Any:
 
 
 def print_notes(report: Report, progress: Progress) -> Report:
-    for note in report["notes"]:
-        progress.note(note)
+    for note in report["worded_notes"]:
+        progress.note(worded(note))
     return report
 
 
@@ -295,11 +296,11 @@ class Session:
         """
         message: Mapping[str, Any] = json.loads(line)
         self.may_be_running = "progress" in message
-        for note in message["notes"]:
-            progress.note(note)
+        for note in message["worded_notes"]:
+            progress.note(worded(note))
         for warning in message["warnings"]:
             progress.issue(warning)
-        progress.update(message.get("progress", ""))
+        progress.update(message)
         return message
 
     def cancel(self) -> None:

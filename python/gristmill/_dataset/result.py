@@ -8,12 +8,10 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Mapping, Sequence
 
 from gristmill._calls.verdicts import take_verdicts
-from gristmill._client import call_counts, places, tables
-from gristmill._client.errors import JobError
+from gristmill._client import call_counts, places
 from gristmill._client.paths import Path
 from gristmill._client.profile import Profile
 from gristmill._client.progress import Progress
-from gristmill._client.session import Report
 from gristmill._client.user_tracebacks import without_our_frames
 from gristmill._dataset import reprs
 from gristmill._script.user_warnings import warn
@@ -50,8 +48,6 @@ class Result:
     rows: int | None = field(default=None, compare=False)
     """The number of records that the job has written. If it has added to a table, these are only
     the added ones.
-
-    It is None in the rare case that `run` cannot tell, as for a local job with `only_new`.
     """
 
     def _facts(self) -> dict[str, Any]:
@@ -163,37 +159,8 @@ def result_at(place: places.Place, job: str) -> Result:
         skipped,
         report["job"],
         path=report["output"],
-        rows=rows_written(place, report["output"], report),
+        rows=report["records"],
     )
-
-
-def rows_written(
-    place: places.Place, folder: str, report: Report, only_new: bool = False
-) -> int | None:
-    """The report of a job file without steps has no such number, so its output is asked."""
-    if report["steps"]:
-        return int(report["steps"][-1]["records"])
-
-    try:
-        state = tables.state_of(place, folder)
-    except JobError:
-        return None
-
-    commits = state["commits"]
-    if not commits:
-        return int(state["rows"])
-
-    if place._cluster:
-        own_commits = [commit for commit in commits if commit["job"] == report["job"]]
-        has_all_commits = len(commits) == state["version"]
-        if not own_commits and not has_all_commits:
-            return None
-        return sum(commit["added_rows"] for commit in own_commits)
-
-    # A local job has no id. Without new input it commits nothing, so the last commit may be older.
-    if only_new:
-        return None
-    return int(commits[-1]["added_rows"])
 
 
 def written(folder: Path, output_format: object, is_partitioned: bool = False) -> Dataset[Any]:

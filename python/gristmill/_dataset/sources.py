@@ -17,7 +17,7 @@ from gristmill._connectors.files import OpenFiles
 from gristmill._dataset.arguments import at_least, column_names
 from gristmill._dataset.dataset import Dataset, files, skipped_in
 from gristmill._dataset.reading import Filters, Types, filters_of, type_settings
-from gristmill._dataset.result import Detached, Result, rows_written, written
+from gristmill._dataset.result import Detached, Result, written
 from gristmill._operators import each
 from gristmill._plan.graph import VALUES
 from gristmill._plan.nodes import OPEN, Node, ReadDataset, ReadStored
@@ -491,7 +491,7 @@ def run(
     if output is not None and place._detaches:
         return Detached(place, report["job"], folder)
 
-    rows = rows_written(place, folder, report, only_new=bool(flags.get("only_new")))
+    rows = report["records"]
     if output is not None:
         is_partitioned = bool(flags.get("partition_by"))
         dataset = written(output, flags.get("output_format"), is_partitioned)

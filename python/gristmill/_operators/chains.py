@@ -19,9 +19,11 @@ from gristmill._calls.row_actors import RowActors
 from gristmill._calls.saved import Policy, SavedCalls, table_for
 from gristmill._calls.tables import Table
 from gristmill._calls.verdicts import Verdict
+from gristmill._calls.window import Window
 from gristmill._codec.batches import Empty
 from gristmill._operators.base import Each, Operator, fields_needed
 from gristmill._operators.batches import columns_for
+from gristmill._operators.flows import StageCount
 from gristmill._script import process
 from gristmill._script.context import Skip
 from gristmill._script.subscripts import Proof
@@ -207,6 +209,16 @@ def start_stage(chain: Chain, positions: list[int], task: Task, next_link: Write
     if not any(operator.functions for operator in started):
         return link
 
+    window = window_for(chain, positions, task, started, next_link)
+    if chain.actor_config:
+        task.flows.append(StageCount(window, positions[0], started).flows)
+    return window
+
+
+def window_for(
+    chain: Chain, positions: list[int], task: Task, started: list[Each], next_link: Writer
+) -> Window:
+    """The window in which the started operators of a stage call their functions."""
     earlier = chain.operators[: positions[0]]
     is_fresh = not any(
         operator.may_share_results for operator in earlier if isinstance(operator, Each)

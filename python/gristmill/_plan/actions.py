@@ -31,6 +31,7 @@ from gristmill._client.stream import Stream
 from gristmill._operators import ends, limits
 from gristmill._operators.base import Operator
 from gristmill._plan import physical
+from gristmill._plan.captions import Caption, caption_of
 from gristmill._plan.captures import FunctionCapture, References
 from gristmill._plan.graph import STORED, VALUES, Files, Flow, Step, stored_in
 from gristmill._plan.jobs import jobs_before, read_to_the_end, stored_for_columns
@@ -273,6 +274,7 @@ class Action:
         cluster = self.place._checked()
         planner = self.planner_for(flow, sink)
         self.has_shared |= planner.has_shared
+        caption = caption_of(planner, flow, self.place._name) if cluster else None
 
         if output:
             folder = None
@@ -298,6 +300,7 @@ class Action:
             shows_parts = bool(output) or sink[-1] is STORED
             report, saving = self.run_plan(
                 planner,
+                caption,
                 take,
                 shows_parts,
                 collected_classes,
@@ -390,8 +393,7 @@ class Action:
             return
 
         self.job = report.get("job")
-        # A job that finds no new input has no steps.
-        self.rows = report["steps"][-1]["records"] if report["steps"] else 0
+        self.rows = report["records"]
         self.profile._add(report)
         stored.origin = saving.identity if saving else ""
         stored.record_code = saving.record_code if saving else None
@@ -431,6 +433,7 @@ class Action:
     def run_plan(
         self,
         planner: Planner,
+        caption: Caption | None,
         take: int | None,
         shows_parts: bool,
         needed_classes: dict[str, type],
@@ -497,6 +500,8 @@ class Action:
             dependencies=tasks["dependencies"],
         )
         description = {**planner.description(), **job_settings}
+        if caption:
+            description["caption"] = caption
         plan_flags = flags(
             plan=json.dumps(description, separators=(",", ":")),
             checkpoint=saving.folder if saving else None,

@@ -39,31 +39,13 @@ def explained(last: Node) -> str:
 
 def lines(last: Flow) -> Iterator[str]:
     planner = Planner(last, (STORED,), shares=True)
-    labels = {
-        id(flow.operators[-1]): flow.capture.label
-        for flow in flows_of(last)
-        if flow.capture and flow.operators
-    }
+    labels = labels_of(last)
     # The names of the functions that get rows of tables, by `id` of their operator.
     on_tables = {
         id(flow.operators[0]): flow.capture.label
         for flow in flows_of(last)
         if flow.capture and flow.operators and any(parent.is_table for parent in flow.parents())
     }
-
-    def described(first: str, chain: Sequence[Operator]) -> str:
-        words = [first]
-        notes = ""
-        for operator in chain:
-            function = operator.function_with_options
-            if function and function.needs_actors:
-                notes = in_actors(function)
-
-            label = labels.get(id(operator), operator.label)
-            if label:
-                words.append(label + notes)
-                notes = ""
-        return "  " + " -> ".join(words)
 
     for n, step in enumerate(planner.described):
         title = f"step {step['name']}"
@@ -72,24 +54,61 @@ def lines(last: Flow) -> Iterator[str]:
             title += f", on workers with {', '.join(capabilities)}"
         yield title
 
-        for number, source in enumerate(step["sources"]):
-            origin = planner.inputs.get(source["name"])
-            if isinstance(origin, Files):
-                _, _, file_format = origin.name.rpartition("-")
-                read = f"read_{file_format} {', '.join(origin.paths)}"
-            elif origin:
-                read = "stored records"
-            else:
-                read = f"step {source['name']}"
-            chain = planner.chains[f"{n}/{number}"]
-            yield described(read, chain)
+        for beginning, chain in chains_of(planner, n):
+            yield "  " + described(beginning, chain, labels)
             yield from whole_rows_in(chain, on_tables)
 
-        if step["reduces"]:
-            _, _, kind = step["name"].partition("-")
-            chain = planner.chains[f"{n}/reduce"]
-            yield described(f"shuffle -> {kind}", chain)
-            yield from whole_rows_in(chain, on_tables)
+
+def described_steps(planner: Planner, last: Flow) -> list[list[str]]:
+    """A line for each chain of each step."""
+    labels = labels_of(last)
+    return [
+        [described(beginning, chain, labels) for beginning, chain in chains_of(planner, n)]
+        for n in range(len(planner.described))
+    ]
+
+
+def labels_of(last: Flow) -> dict[int, str]:
+    """The names of the user's functions, by `id` of their operator."""
+    return {
+        id(flow.operators[-1]): flow.capture.label
+        for flow in flows_of(last)
+        if flow.capture and flow.operators
+    }
+
+
+def chains_of(planner: Planner, n: int) -> Iterator[tuple[str, Sequence[Operator]]]:
+    """The chains of a step, each after the words for what it reads."""
+    step = planner.described[n]
+    for number, source in enumerate(step["sources"]):
+        origin = planner.inputs.get(source["name"])
+        if isinstance(origin, Files):
+            _, _, file_format = origin.name.rpartition("-")
+            read = f"read_{file_format} {', '.join(origin.paths)}"
+        elif origin:
+            read = "stored records"
+        else:
+            read = f"step {source['name']}"
+        yield read, planner.chains[f"{n}/{number}"]
+
+    if step["reduces"]:
+        _, _, kind = step["name"].partition("-")
+        yield f"shuffle -> {kind}", planner.chains[f"{n}/reduce"]
+
+
+def described(beginning: str, chain: Sequence[Operator], labels: Mapping[int, str]) -> str:
+    words = [beginning]
+    notes = ""
+    for operator in chain:
+        function = operator.function_with_options
+        if function and function.needs_actors:
+            notes = in_actors(function)
+
+        label = labels.get(id(operator), operator.label)
+        if label:
+            words.append(label + notes)
+            notes = ""
+    return " -> ".join(words)
 
 
 def whole_rows_in(chain: Sequence[Operator], labels: Mapping[int, str]) -> Iterator[str]:

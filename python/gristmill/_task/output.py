@@ -232,9 +232,6 @@ class Rows(Output):
     Cells are copied immediately, because a function may mutate a record after yielding it.
     """
 
-    # How the error for an unsupported value begins.
-    refusal = "--output-format cannot write"
-
     def __init__(self, streams: Streams, has_types: bool) -> None:
         """With `has_types`, rows that contain arrays are sent as columns, which preserves their
         dtypes.
@@ -308,7 +305,8 @@ class Rows(Output):
             else:
                 problem = "a value that contains itself, or that has hundreds of levels"
             culprit = value if key is None else (key, value)
-            raise UserError(f"{self.refusal} {problem}, in {shown(culprit)}") from None
+            place = unsupported_column(value)
+            raise UserError(f"cannot write {problem}, in {place}{shown(culprit)}") from None
 
         if self.columns:
             self.flush()
@@ -479,6 +477,19 @@ def encoded_column(cells: list[Any]) -> object:
     if numbers:
         return tuple(numbers)
     return [packable(cell) if is_numeric_array(cell) else cell for cell in cells]
+
+
+def unsupported_column(row: Any) -> str:
+    """For a message: names the first column of a row that cannot be written, if there is one."""
+    if type(row) is not dict:
+        return ""
+
+    for name, cell in row.items():
+        try:
+            packable(cell)
+        except (UnsupportedValue, RecursionError):
+            return f"the column {shown(name)} of "
+    return ""
 
 
 def row_of(key: Any, value: Any) -> Any:

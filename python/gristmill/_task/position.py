@@ -12,8 +12,8 @@ from gristmill._task.writer import Record, Writer
 
 # The line terminators, as in Hadoop.
 LINE_END = re.compile(rb"\r\n?|\n")
-# A count of records and a count of bytes.
-Progress = Tuple[int, float]
+# A count of records.
+Progress = int
 # The source of a view, and the index of a row in it. The source is None for a record that does not
 # come from a table.
 Place = Tuple[object, int]
@@ -82,6 +82,9 @@ class Position:
         self.remaining: Iterator[Record] | None = None
         self.count = 0
 
+        # The number of records in the whole frame, if that is known before they are decoded.
+        self.expected = 0
+
         # The current frame's size in bytes, and the offsets of its records. If `offsets` is None,
         # they are computed on demand from `lines`.
         self.length = 0
@@ -108,6 +111,7 @@ class Position:
         self.offsets = offsets
         self.lines = lines
         self.count = 0
+        self.expected = 0
 
     def track(self, records: Sequence[Record]) -> Iterator[Record]:
         """Returns an iterator over the frame's next records. Advancing it advances the position."""
@@ -125,6 +129,7 @@ class Position:
         self.originals = None
         self.records = ()
         self.count = 0
+        self.expected = 0
         self.length = 0
 
     def index(self) -> int:
@@ -171,14 +176,14 @@ class Position:
             return self.offset_of(self.index())
         return self.bytes_before
 
+    def received(self) -> int:
+        """The number of records up to the end of the current frame."""
+        return self.records_before + max(self.count, self.expected)
+
     def progress(self) -> Progress:
-        """The records and bytes before the current record."""
+        """The number of records before the current one."""
         piece_position = self.piece_position
         if piece_position:
             _, progress = piece_position
             return progress
-
-        index = self.index()
-        records = self.batched if self.batcher else self.records_before + index
-        estimated_frame_bytes = self.length * index / max(self.count, 1)
-        return records, self.bytes_before + estimated_frame_bytes
+        return self.batched if self.batcher else self.records_before + self.index()

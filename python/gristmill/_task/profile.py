@@ -26,6 +26,7 @@ WRITING = "writing"
 STARTING = "starting"
 OTHER = "operators and built-in functions"
 PASSING = "passing records to other interpreters"
+LABELS = (READING, SHUFFLE, WRITING, STARTING, OTHER, PASSING)
 # The label for each function name or module. A function's entry overrides its module's.
 WORK = {
     "_worker.plan": STARTING,
@@ -85,6 +86,15 @@ def take() -> list[tuple[str, str, float]]:
         taken = [(function, line, seconds) for (function, line), seconds in times.items()]
         times.clear()
     return taken
+
+
+def by_function() -> dict[str, dict[str, float]]:
+    """The seconds so far, by function and line."""
+    functions: dict[str, dict[str, float]] = {}
+    with LOCK:
+        for (function, line), seconds in times.items():
+            functions.setdefault(function, {})[line] = seconds
+    return functions
 
 
 def seconds_of(timing: tuple[str, str, float]) -> float:

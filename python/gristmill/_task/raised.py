@@ -12,6 +12,7 @@ from typing import Any, Iterator, Mapping
 from gristmill._codec.classes import dumps
 from gristmill._script.failures import Failure, UserError
 from gristmill._script.masking import masked, truncated
+from gristmill._script.values import shown
 
 # Maximum compressed size in bytes. Applies separately to the exception and to the input record that
 # caused it. A cluster stores at most 256 KiB for these two and the traceback together.
@@ -168,15 +169,23 @@ def described(error: BaseException, lines: list[str], current: object) -> str:
         return json.dumps({"caused_by": error.caused_by})
 
     packed_error = best_form(error)
-    packed_record = packed(record_of(error, current))
+    record = record_of(error, current)
     traceback_text = masked("\n".join(lines))
     return json.dumps(
         {
             "error": packed_error,
-            "record": packed_record,
+            "record": packed(record),
+            "record_text": text_of(record),
             "traceback": traceback_text[-MAX_TRACEBACK:],
         }
     )
+
+
+def text_of(record: object) -> str:
+    """A record as a job's page shows it."""
+    if record is None:
+        return ""
+    return shown(record, MAX_MESSAGE).encode("utf-8", "backslashreplace").decode()
 
 
 def record_in(failure: Failure) -> Any:
@@ -188,4 +197,5 @@ def record_in(failure: Failure) -> Any:
 def set_record(failure: Failure, record: object) -> None:
     exception = json.loads(failure.get("exception") or "{}")
     exception["record"] = packed(record)
+    exception["record_text"] = text_of(record)
     failure["exception"] = json.dumps(exception)

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import contextlib
 import struct
-from typing import Callable, NamedTuple, Protocol, TypedDict
+from typing import Callable, Iterable, NamedTuple, Protocol, TypedDict
 
 from gristmill._script import context
 from gristmill._script.context import Scope, Skip, Tally
 from gristmill._script.failures import Failure
+from gristmill._task.figures import Flow
 from gristmill._task.frames import Up
 from gristmill._task.position import Cursor, Deferring, Position
 from gristmill._task.streams import Streams
@@ -123,6 +124,8 @@ class Task:
         self.windows: list[Deferring] = []
         self.openings: list[Opening] = []
         self.limit: Limit | None = None
+        # For each window of a Dataset: returns what has passed through its functions so far.
+        self.flows: list[Callable[[], Iterable[Flow]]] = []
 
         # Callbacks that run when the task ends, even after an error.
         self.cleanups = contextlib.ExitStack()

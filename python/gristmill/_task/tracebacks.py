@@ -156,8 +156,9 @@ def described(
     if current is not None and getattr(error, "has_record", True):
         message += f", at {shown(current)}"
 
+    is_job_file = bool(name) and not name.endswith(".plan")
     return Failure(
-        what=message + advice(error),
+        what=message + advice(error) if is_job_file else message,
         words=details,
         done=0,
         exception=raised.described(error, details, current) if raises else None,

@@ -5,9 +5,8 @@ from __future__ import annotations
 import functools
 import json
 import marshal
-import re
 import struct
-from itertools import chain, repeat
+from itertools import chain, repeat, takewhile
 from operator import itemgetter, length_hint
 from typing import Any, Callable, Iterable, Protocol, Sequence
 
@@ -17,24 +16,22 @@ from gristmill._codec.keys import restored
 from gristmill._codec.large_group import LargeGroup
 from gristmill._codec.nearest import as_rows
 from gristmill._codec.values import unpacked, unpickled
-from gristmill._operators.base import Operator
-from gristmill._operators.batches import KEY_MARK
+from gristmill._operators.base import Each, Operator
+from gristmill._operators.batches import KEY_MARK, Batches
 from gristmill._operators.chains import Work, chained
 from gristmill._operators.each import Read
 from gristmill._script import context, generators
 from gristmill._script.failures import Failure, Restart, UserError
-from gristmill._task import profile
+from gristmill._task import figures, profile
 from gristmill._task.frames import MARSHAL_VERSION, TICKET, Down, Up
 from gristmill._task.output import Delivered, Lines, Output, Pairs, Rows
 from gristmill._task.shuffle import Shuffle
-from gristmill._task.streams import Closed, Streams
+from gristmill._task.streams import Closed, Streams, as_json
 from gristmill._task.task import Description, LimitReached, Task, TooManySkipped
 from gristmill._task.tracebacks import described
 from gristmill._task.views import Source, View
 from gristmill._task.writer import Record
 
-# Matches the names of compressed files.
-COMPRESSED = re.compile(r"\.(gz|zst|bz2|xz|lz4|snappy|deflate|Z)$")
 # The header of a frame of rows: its length in the input, and the number of 32-bit offsets that
 # follow.
 ROWS_HEADER = struct.Struct("<II")
@@ -88,6 +85,10 @@ class Input:
         self.output = self.choose_output(work)
         self.output.sorts = any(operator.sorts for operator in operators)
         self.chain = chained(work.chain, self.task, self.output)
+        if resizes_before_batches(operators):
+            self.position.batcher = None
+        # Forget the failures of an earlier task.
+        figures.take()
 
         # With --limit: the number of input records that a job file still needs.
         self.records_needed = None if self.is_dataset else description.room
@@ -95,7 +96,8 @@ class Input:
         self.is_stopped = False
         self.has_helped = False
 
-        # The number of `VIEW` frames received so far.
+        # The bytes of all frames, and the number of `VIEW` frames received so far.
+        self.received_bytes = 0
         self.view_count = 0
         # The rows of the next batch before which `KEY_MARK` belongs.
         self.marked_rows: Sequence[int] = ()
@@ -124,6 +126,7 @@ class Input:
         if kind not in HANDLERS:
             raise ValueError(f"a task cannot take a frame of the kind {kind.name}")
 
+        self.received_bytes += len(payload)
         if kind is Down.VIEW:
             self.view_count += 1
         if self.is_stopped:
@@ -245,13 +248,16 @@ class Input:
             offsets = packed_offsets.cast("I")
 
         self.position.begin_frame(length, offsets)
+        self.position.expected = offset_count
         return frame[content_start:]
 
     def rows(self, data: bytes) -> None:
         self.write_decoded(pickled_lists, self.content_of(data))
 
     def columns(self, data: bytes) -> None:
-        self.write_decoded(lists_of_rows, self.content_of(data))
+        content = self.content_of(data)
+        (self.position.expected,) = struct.unpack_from("<I", content)
+        self.write_decoded(lists_of_rows, content)
 
     def batch(self, data: bytes) -> None:
         batch = arrow.parsed(self.content_of(data), has_origins=self.is_dataset)
@@ -266,6 +272,7 @@ class Input:
     def view(self, data: bytes) -> None:
         view_number = self.view_count - 1
         source = Source.from_frame(view_number, self.content_of(data))
+        self.position.expected = source.length
         self.chain.write_view(View.from_source(source))
         self.position.remaining = None
         self.position.count = source.length
@@ -441,11 +448,11 @@ class Input:
         generators.check()
         reports_profile = self.is_dataset and not self.has_helped
         if reports_profile and self.description.pass_:
+            self.streams.write(Up.HEARTBEAT, self.heartbeat_payload(has_ended=True))
             step = self.description.pass_["step"] + 1
             profile.report(
                 f"{self.description.stage} task {self.description.number} of step {step}"
             )
-            self.streams.write(Up.HEARTBEAT, self.heartbeat_payload(has_ended=True))
         return self.task.counts
 
     def progress(self) -> tuple[object, bytes]:
@@ -468,33 +475,32 @@ class Input:
         return counters, self.heartbeat_payload()
 
     def heartbeat_payload(self, has_ended: bool = False) -> bytes:
-        """The payload of a heartbeat: how many records a Dataset's functions have finished, and
-        what fraction of the job's input that is.
-        """
-        description = self.description
-        if description.stage == "reduce" or not self.is_dataset:
-            return b""
+        """Mirrors `Heartbeat` in runners/src/python/task/mod.rs."""
+        received = self.position.received()
+        records = received if has_ended else self.finished_records()
+        finished_bytes = self.received_bytes * min(records, received) // max(received, 1)
 
-        progress = self.position.progress()
+        pass_ = self.description.pass_
+        functions = []
+        if self.is_dataset and pass_:
+            flows = [flow for flows_of_window in self.task.flows for flow in flows_of_window()]
+            functions = figures.of_task(pass_["step"] + 1, flows)
+
+        shows_records = self.is_dataset and self.description.stage != "reduce"
+        heartbeat = {
+            "bytes": finished_bytes,
+            "records": records if shows_records else None,
+            "functions": functions,
+        }
+        return as_json(heartbeat)
+
+    def finished_records(self) -> int:
+        records = self.position.progress()
         for window in self.task.windows:
             oldest = window.oldest()
-            if oldest:
-                progress = min(progress, oldest)
-        records, bytes_done = progress
-
-        # Frame bytes measure progress only if they match the input's bytes, which rules out Parquet
-        # and compressed files.
-        is_decompressed = bool(COMPRESSED.search(description.name)) and not description.is_raw
-        is_compressed = description.parsed == "parquet" or is_decompressed
-        maps = max(description.maps, 1)
-        if has_ended:
-            share = 1.0 / maps
-        elif description.size and not is_compressed:
-            task_fraction = min(bytes_done / description.size, 1.0)
-            share = task_fraction / maps
-        else:
-            share = None
-        return json.dumps([records, share]).encode()
+            if oldest is not None:
+                records = min(records, oldest)
+        return records
 
     def add_missing_columns(self, error: BaseException) -> None:
         for opening in self.task.openings:
@@ -552,6 +558,12 @@ HANDLERS: dict[Down, Callable[[Input, bytes], None]] = {
     Down.PIECE: Input.help,
     Down.END: Input.end_input,
 }
+
+
+def resizes_before_batches(operators: Sequence[Operator]) -> bool:
+    """Whether the rows of the first batches cannot measure the task's progress."""
+    earlier = takewhile(lambda operator: not isinstance(operator, Batches), operators)
+    return any(isinstance(operator, Each) and operator.resizes for operator in earlier)
 
 
 def joined(lists: Iterable[Record]) -> Record:

@@ -128,8 +128,7 @@ numbered! {
         Warning,
         /// The text that a function has passed to `gristmill.status`.
         Status,
-        /// The interpreter has made progress. A Dataset's task adds its record count and the fraction of its input that
-        /// is done, as JSON.
+        /// The interpreter has made progress. A task adds how far it is, and the figures of its functions, as JSON.
         Heartbeat,
         /// The interpreter has processed a frame of lines, records or rows. Two batch numbers of 64 bits follow: the
         /// first held batch that it still needs, and the next batch to process.

@@ -4,6 +4,7 @@
 //! attempts, `report` computes summary statistics, `rates` computes throughput over time, and `remaining` estimates the
 //! remaining time.
 
+pub mod names;
 pub mod rates;
 pub mod remaining;
 pub mod report;

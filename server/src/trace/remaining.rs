@@ -4,6 +4,8 @@
 //! reducers, so they are assumed to take at most as long as the maps. The range is therefore wide until the reducers
 //! have started.
 
+use gristmill_engine::sizes::counted;
+use gristmill_engine::steps::conversion_of;
 use gristmill_proto::v1 as api;
 
 use super::{Stage, Trace};
@@ -12,6 +14,8 @@ use super::{Stage, Trace};
 const MIN_TIME_MS: u64 = 1_000;
 /// Minimum progress of a stage before there is an estimate, in parts per million.
 const MIN_PROGRESS_PPM: u32 = 20_000;
+/// Progress at which maps have nothing more to tell about their time, in parts per million.
+const MAX_PROGRESS_PPM: u32 = 990_000;
 /// Factor from a stage's estimated remaining time to the lower end of the range.
 const LOWER_FACTOR: f64 = 0.75;
 /// Factor from a stage's estimated remaining time to the upper end of the range.
@@ -56,6 +60,30 @@ pub fn remaining(job: &api::JobStatus, trace: &Trace, now_ms: u64) -> Option<(u6
         _ => return None,
     };
     Some((lower as u64, (upper as u64).max(MIN_UPPER_MS)))
+}
+
+/// The time left as text, such as "2 to 5 min". For a job with steps it is that of the current pass, which needs no
+/// `trace`. `None` if there is no estimate yet.
+pub fn remaining_text(job: &api::JobStatus, trace: &Trace, now_ms: u64) -> Option<String> {
+    let Some(pass) = &job.pass else { return remaining(job, trace, now_ms).map(range_text) };
+
+    // The time at which a pass began to reduce is not known here.
+    let maps = job.maps.unwrap_or_default();
+    if pass.started_ms == 0 || maps.progress_ppm >= MAX_PROGRESS_PPM {
+        return None;
+    }
+
+    let estimate = extrapolate(now_ms.saturating_sub(pass.started_ms), maps.progress_ppm)?;
+    let upper = (estimate * UPPER_FACTOR) as u64;
+    let time = range_text(((estimate * LOWER_FACTOR) as u64, upper.max(MIN_UPPER_MS)));
+
+    let open_steps = job.steps.iter().filter(|step| !step.done && conversion_of(&step.name).is_none()).count();
+    let reduces = job.reduces.unwrap_or_default().total > 0;
+    Some(match open_steps.saturating_sub(1) {
+        0 if reduces => format!("{time}, then the shuffle"),
+        0 => time,
+        later => format!("{time}, then {}", counted(later as u64, "more step")),
+    })
 }
 
 /// A range as text, such as "2 to 5 min".
@@ -128,6 +156,22 @@ mod tests {
         ] {
             assert_eq!(remaining(&job(state, ppm, 0, 0), &trace, now_ms), None, "{state:?} at {ppm}");
         }
+    }
+
+    #[test]
+    fn a_job_with_steps_estimates_its_pass_and_names_what_follows() {
+        let left = |maps_ppm, steps| {
+            let status = api::JobStatus {
+                pass: Some(api::PassStatus { started_ms: 2_000, ..Default::default() }),
+                steps: vec![api::StepStatus::default(); steps],
+                reduces: None,
+                ..job(api::JobState::Mapping, maps_ppm, 0, 0)
+            };
+            remaining_text(&status, &Trace::default(), 60_000)
+        };
+        assert_eq!(left(360_000, 1).as_deref(), Some("1 to 3 min"));
+        assert_eq!(left(360_000, 3).as_deref(), Some("1 to 3 min, then 2 more steps"));
+        assert_eq!(left(990_000, 1), None);
     }
 
     #[test]

@@ -4,11 +4,12 @@
 
 mod cores;
 mod disk;
+mod load;
 
 pub(crate) use disk::Disk;
 
 use std::future::Future;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -32,6 +33,7 @@ use crate::net::channels::{Channels, Lane};
 use crate::net::grpc_status;
 use crate::net::raw::Raw;
 use cores::Cores;
+use load::Gauge;
 
 /// Niceness of threads that hash passwords, so that calls between nodes take precedence.
 const HASHING_NICENESS: i32 = 10;
@@ -52,6 +54,8 @@ struct Inner {
     /// Idle thread pools.
     pools: Mutex<Vec<Threads>>,
     cores: Cores,
+    /// Starts when a worker first asks for its load.
+    gauge: OnceLock<Gauge>,
     notes: Box<dyn Fn(Note) + Send + Sync>,
 }
 
@@ -77,6 +81,7 @@ impl World {
             threads,
             pools,
             cores,
+            gauge: OnceLock::new(),
             notes,
         }))
     }
@@ -114,6 +119,10 @@ impl Env for World {
 
     fn apps(&self) -> &Apps {
         &self.0.apps
+    }
+
+    fn load(&self) -> Option<gristmill_proto::v1::WorkerLoad> {
+        self.0.gauge.get_or_init(|| Gauge::start(self.0.scratch.clone())).latest()
     }
 
     fn offload<T: Send + 'static>(

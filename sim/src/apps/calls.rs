@@ -15,6 +15,7 @@ use gristmill_engine::job::{Context, Job, Journal};
 use gristmill_engine::registry::{Entry, Files};
 use gristmill_engine::runner::{Attempt, AttemptError, Counters, Failed, Input, Runner, Session, Stage};
 use gristmill_engine::scratch::Scratch as _;
+use gristmill_engine::stats::functions::Function;
 use openraft_rt::AsyncRuntime as _;
 use rand::Rng as _;
 use rand_pcg::Pcg64Mcg;
@@ -302,6 +303,10 @@ impl Session for Mapper<'_> {
         for line in input.lines() {
             self.offer(line);
         }
+
+        let rows_in = self.results.len() as u64;
+        let function = Function { name: NAME.into(), step: 1, position: 1, rows_in, ..Function::default() };
+        self.attempt.observer.functions("", vec![function].into());
         if !self.has_calls_left() {
             out.extend(self.results.iter().flat_map(|result| result.bytes()));
             return Ok(Some(Counters::new()));

@@ -105,6 +105,9 @@ fn check_manifest(manifest: &Manifest, status: &JobStatus, extension: String) ->
         same!(manifest.counters, status.all_counters());
     }
 
+    // Failed and repeated attempts add nothing. Tasks that ran before an upgrade have no figures.
+    same!(status.functions.iter().find(|function| function.rows_in > status.output_records), None);
+
     let is_misnamed = |(n, part): &(usize, &ManifestPart)| {
         let is_named = part.name.starts_with(&format!("part-{n:05}")) && part.name.ends_with(&extension);
         !manifest.segments && !is_named

@@ -354,11 +354,10 @@ impl<'m> Model<'m> {
     fn poll(&mut self, n: usize) -> wire::Poll {
         let running = |task: &Task| wire::Running {
             task: Some(task.task),
-            share: 0,
             progress_ppm: self.progress(task),
             fetched: matches!(task.phase, Phase::Sorts | Phase::Writes),
             given_ms: task.given_ms,
-            counters: Vec::new(),
+            ..wire::Running::default()
         };
 
         let running = self.nodes[n].tasks.values().map(running).collect();

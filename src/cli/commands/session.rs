@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::time::Duration;
 
-use gristmill_engine::error::Error;
+use gristmill_engine::error::{Error, Message};
 
 use gristmill_engine::mem::allocator::keep_freed_memory;
 use gristmill_engine::registry::Entry;
@@ -172,7 +172,13 @@ impl Session {
 
     /// Sends a message with the job's new notes and warnings.
     fn send_with_notes(&self, mut message: Value, observer: &ProgressObserver) {
-        message["notes"] = observer.take_notes().into();
+        let figures = lock(&observer.functions).total();
+        message["figures"] = figures.lines().into();
+        message["has_failed_calls"] = figures.functions().iter().any(|function| function.failed > 0).into();
+
+        let notes = observer.take_notes();
+        message["worded_notes"] = notes.iter().map(|note| json!(Message::read(note))).collect();
+        message["notes"] = notes.into();
         let warnings = std::mem::take(&mut *lock(&observer.warnings));
         message["warnings"] = warnings.into();
         self.send(&message);
@@ -225,7 +231,9 @@ fn run(
         .map(|key| json!({"key": String::from_utf8_lossy(&key.key), "values": key.values}))
         .collect();
     Ok(json!({
-        "counters": report.counters, "bad_records": report.bad_records, "notes": notes, "steps": report.steps,
+        "counters": report.counters, "bad_records": report.bad_records, "steps": report.steps,
+        "records": report.output_records,
+        "worded_notes": Vec::from_iter(notes.iter().map(|note| Message::read(note))), "notes": notes,
         "heaviest": heaviest, "bad_list": job.bad_records(),
     }))
 }

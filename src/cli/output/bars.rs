@@ -1,6 +1,9 @@
 //! The progress of a cluster's job as three bars on a terminal: maps, shuffle, reduces. Local jobs have their own bar
 //! in `progress`.
 
+use std::cell::RefCell;
+
+use gristmill_cluster::control::figures;
 use gristmill_engine::sizes::counted;
 use gristmill_proto::v1 as api;
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
@@ -13,6 +16,8 @@ pub(crate) struct Bars {
     multi: MultiProgress,
     head: ProgressBar,
     bars: [ProgressBar; 3],
+    /// The lines about the functions of a Dataset.
+    functions: RefCell<Vec<ProgressBar>>,
 }
 
 impl Bars {
@@ -26,7 +31,7 @@ impl Bars {
             multi.add(ProgressBar::new(WHOLE).with_style(style).with_prefix(name))
         };
         let bars = ["map", "shuffle", "reduce"].map(bar);
-        Self { multi, head, bars }
+        Self { multi, head, bars, functions: RefCell::default() }
     }
 
     /// Redraws the bars for the job's state.
@@ -43,6 +48,13 @@ impl Bars {
         for (bar, (ppm, text)) in self.bars.iter().zip(stages) {
             bar.set_message(text);
             bar.set_position(ppm.into());
+        }
+
+        let lines = figures::summed(&job.functions).lines();
+        let mut shown = self.functions.borrow_mut();
+        shown.resize_with(lines.len(), || self.multi.add(ProgressBar::no_length().with_style(self.head.style())));
+        for (bar, line) in shown.iter().zip(lines) {
+            bar.set_message(line);
         }
     }
 }

@@ -5,6 +5,7 @@
 pub(crate) mod bars;
 mod closed_stdout;
 pub(crate) mod failure;
+mod figures;
 #[cfg(feature = "cluster")]
 pub(crate) mod library_log;
 #[cfg(feature = "ui")]

@@ -10,9 +10,11 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use gristmill_engine::job::{LiveCounters, Observer, Phase};
+use gristmill_engine::stats::functions::Figures;
 use gristmill_engine::sync::lock;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
+use super::figures::LiveFigures;
 use super::{failure, say, stdout};
 use crate::cli::flags::{JobFlags, ShowProgress};
 use gristmill_engine::sizes::{Size, counted, grouped};
@@ -35,6 +37,8 @@ const MAX_ESTIMATE_SECONDS: u64 = 1 << 20;
 pub(crate) struct ProgressObserver {
     total: AtomicU64,
     done: AtomicU64,
+    /// The part of `done` with which user code has finished, if it says so.
+    processed: Mutex<Option<u64>>,
     begun: Mutex<Vec<(Phase, Instant)>>,
     notes: Mutex<Vec<String>>,
     /// The data of the warnings that have not been forwarded yet.
@@ -43,8 +47,10 @@ pub(crate) struct ProgressObserver {
     pub(crate) exceptions: Mutex<BTreeMap<String, (u32, String)>>,
     /// Counters and statuses that user code reports while it runs.
     so_far: Mutex<LiveCounters>,
-    /// For each task of the current phase: the record count and input share last passed to [`Observer::records`].
-    records: Mutex<BTreeMap<String, (u64, Option<f64>)>>,
+    /// For each task of the current phase: the record count last passed to [`Observer::records`].
+    records: Mutex<BTreeMap<String, u64>>,
+    /// What the functions of a Dataset have done.
+    pub(crate) functions: Mutex<LiveFigures>,
     /// The last status before the first phase, such as "compiling app.wasm".
     preparation: Mutex<Option<String>>,
     /// The current step and round, as a prefix for lines; empty for a job without steps.
@@ -62,6 +68,7 @@ impl Observer for ProgressObserver {
     fn step(&self, label: &str) {
         *lock(&self.step) = format!("{label}: ");
         *lock(&self.so_far) = LiveCounters::default();
+        lock(&self.functions).begin_pass();
     }
 
     #[cfg(feature = "ui")]
@@ -75,6 +82,7 @@ impl Observer for ProgressObserver {
         let mut begun = lock(&self.begun);
         self.total.store(total, Ordering::Relaxed);
         self.done.store(0, Ordering::Relaxed);
+        *lock(&self.processed) = None;
         begun.push((phase, Instant::now()));
         lock(&self.records).clear();
         #[cfg(feature = "ui")]
@@ -116,8 +124,16 @@ impl Observer for ProgressObserver {
         }
     }
 
-    fn records(&self, task: &str, records: u64, share: Option<f64>) {
-        lock(&self.records).insert(task.into(), (records, share));
+    fn processed(&self, n: u64) {
+        *lock(&self.processed).get_or_insert(0) += n;
+    }
+
+    fn records(&self, task: &str, records: u64, _: Option<f64>) {
+        lock(&self.records).insert(task.into(), records);
+    }
+
+    fn functions(&self, task: &str, figures: Figures) {
+        lock(&self.functions).update(task, figures);
     }
 
     fn log(&self, task: &str, line: &str) {
@@ -210,8 +226,9 @@ impl ProgressObserver {
         let total = self.total.load(Ordering::Relaxed);
         let done = self.done.load(Ordering::Relaxed);
         let tasks = lock(&self.records);
-        let share = if tasks.is_empty() { None } else { tasks.values().map(|(_, share)| *share).sum() };
-        let records = (tasks.values().map(|(records, _)| records).sum(), share);
+        let processed = lock(&self.processed).filter(|_| !tasks.is_empty());
+        let share = processed.map(|bytes| bytes as f64 / total as f64);
+        let records = (tasks.values().sum(), share);
         Some(Snapshot { phase, number, total, done, records, time: since.elapsed() })
     }
 }

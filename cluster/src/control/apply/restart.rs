@@ -62,6 +62,7 @@ impl Job {
         for task in self.survey.iter_mut().chain(&mut self.maps) {
             task.result = None;
         }
+        self.functions = Arc::default();
         self.raise_epoch();
     }
 }

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use gristmill_engine::error::Advice;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::failure::Cause;
 use gristmill_proto::internal::v1::reply::Outcome;
@@ -152,6 +153,10 @@ impl Job {
         let reported_counters = std::mem::take(&mut done.counters);
         let counters = self.intern(cx.level, reported_counters);
         let heaviest = std::mem::take(&mut done.heaviest);
+        let functions = std::mem::take(&mut done.functions);
+        if cx.level >= limits::FIGURES_LEVEL && before.is_none() && !functions.is_empty() {
+            Arc::make_mut(&mut self.functions).add(&crate::control::figures::summed(&functions));
+        }
         done.digest = bytes::Bytes::new();
 
         let on_worker = id.stage == Stage::Map && !self.ends_with_maps();
@@ -370,7 +375,7 @@ fn explain(job: &str, task: TaskId, reason: Reason, attempts: usize, failure: &w
     let (summary, next_step) = match reason {
         Reason::BadRecord => (
             format!("{stage} fails at a bad record in {} at byte {} on every worker", failure.input, failure.offset),
-            "correct the record or the app, or skip bad records with --skip-bad-records".to_string(),
+            Advice::CorrectOrSkip.to_string(),
         ),
         Reason::Input => (format!("{stage} cannot read its input as planned"), "submit the job again".to_string()),
         _ => {

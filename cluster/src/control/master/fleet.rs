@@ -101,6 +101,8 @@ pub(super) struct Worker {
     pub(super) cancelling: BTreeSet<AttemptId>,
     /// Earliest time at which the leader may propose the next command about this worker.
     pub(super) next_proposal_at: Duration,
+    /// The load in the worker's latest poll.
+    pub(super) load: Option<gristmill_proto::v1::WorkerLoad>,
     /// Number of attempts that succeeded on the worker under this leader.
     pub(super) done: u64,
     /// Number of attempts that failed on the worker under this leader.
@@ -236,6 +238,7 @@ impl Fleet {
             uploading: BTreeSet::new(),
             cancelling: BTreeSet::new(),
             next_proposal_at: Duration::ZERO,
+            load: None,
             done: 0,
             failed: 0,
             failed_tasks: BTreeMap::new(),

@@ -50,6 +50,7 @@ impl Polls<'_> {
         worker.sequence = sequence;
         worker.lease_until = self.now.mono + self.config.lease;
         worker.has_polled = true;
+        worker.load = poll.load;
 
         let drains_without_order = poll.draining && !worker.draining;
         worker.was_signalled |= drains_without_order;

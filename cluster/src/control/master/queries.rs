@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use gristmill_proto::v1::{JobEvent, JobStatus};
+use gristmill_proto::v1::{JobEvent, JobStatus, WorkerLoad};
 
 use super::Master;
 use super::pool::{Demand, PodWorker};
@@ -68,7 +68,7 @@ impl Master {
         let pass = self.state.pass_of(job).and_then(|pass| self.status(pass.id));
         let mut status = job.status_during(self.state.cluster(), pass);
         if job.passes.is_none() {
-            self.scheduler.add_progress(job, &mut status);
+            self.scheduler.add_progress(job, self.now.wall_ms, &mut status);
         }
         status.notices.extend(self.explainer().notices(id, self.lifecycles.get(&id)));
         Some(status)
@@ -109,6 +109,11 @@ impl Master {
             done: worker.done,
             failed: worker.failed,
         })
+    }
+
+    /// The load that a worker has reported in its latest poll.
+    pub(crate) fn load_of(&self, incarnation: u64) -> Option<WorkerLoad> {
+        self.fleet.get(incarnation)?.load
     }
 
     /// Metrics as of the last input. The cost grows with the number of unarchived jobs, workers and running attempts,

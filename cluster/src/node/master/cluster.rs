@@ -1,6 +1,6 @@
 //! Initializes the cluster, reports the status of its masters and workers, and drains workers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use gristmill_engine::registry::CARE_APP;
@@ -14,6 +14,7 @@ use super::consensus::Consensus;
 use super::driver::Driver;
 use super::error::refused;
 use super::{ApiError, Code, Log, MasterEnv};
+use crate::control::ids::job_name;
 use crate::control::job::Job;
 use crate::control::rights::Principal;
 
@@ -97,16 +98,22 @@ impl<E: MasterEnv> Cluster<'_, E> {
         self.consensus.confirm().await?;
         let state = self.consensus.state();
 
+        let cluster = state.cluster();
         let mut busy = BTreeMap::<u64, u32>::new();
+        let mut jobs = BTreeMap::<u64, BTreeSet<u64>>::new();
         if let Some(leading) = self.driver.leading().as_ref() {
-            for (_, _, worker, _) in leading.master.running() {
+            for (_, task, worker, _) in leading.master.running() {
                 *busy.entry(worker).or_default() += 1;
+                let parent = state.job(task.job).and_then(|job| job.parent());
+                jobs.entry(worker).or_default().insert(parent.unwrap_or(task.job));
             }
         }
 
         let worker = |record: &wire::WorkerRecord| {
             let info = record.info.clone().unwrap_or_default();
             let view = self.driver.leading().as_ref().and_then(|leading| leading.master.worker(record.incarnation));
+            let load = self.driver.leading().as_ref().and_then(|leading| leading.master.load_of(record.incarnation));
+            let own_jobs = jobs.get(&record.incarnation).into_iter().flatten();
             let state = if record.draining {
                 "draining"
             } else if view.is_some_and(|view| view.set_aside) {
@@ -127,6 +134,8 @@ impl<E: MasterEnv> Cluster<'_, E> {
                 capabilities: info.capabilities,
                 tasks_done: view.map_or(0, |view| view.done),
                 tasks_failed: view.map_or(0, |view| view.failed),
+                load,
+                jobs: own_jobs.map(|job| job_name(cluster, *job)).collect(),
             }
         };
 

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
+use gristmill_engine::error::Advice;
 use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1::{JobError, Phase, job_error::Reason};
@@ -317,7 +318,7 @@ impl<E: MasterEnv> Operations<E> {
         published.map_err(|e| match e.kind {
             Kind::Retryable => later(e),
             kind => {
-                let taken = "submit the job again with another output, or with --overwrite";
+                let taken = Advice::ResubmitOrOverwrite.text();
                 let advice = if kind == Kind::AlreadyExists { taken } else { "" };
                 never(Reason::Output, format!("the output cannot be published: {e}"), advice)
             }

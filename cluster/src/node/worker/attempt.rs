@@ -193,7 +193,7 @@ impl<E: Env> Inner<E> {
         // Fail if the counters exceed the limits of the cluster's feature level, because a leader of an earlier release
         // would truncate them.
         counters::check(assignment.level, [], &done.counters).map_err(|e| failure(Cause::App, e))?;
-        Ok(done)
+        Ok(wire::Done { functions: controls.figures(), ..done })
     }
 
     /// Runs `work`, but drops it as soon as the attempt is cancelled. Use this only for work that waits for other

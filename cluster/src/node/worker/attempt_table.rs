@@ -6,15 +6,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use gristmill_engine::job::CheckpointStore;
 use gristmill_engine::knob;
+use gristmill_engine::sync::lock;
 use gristmill_proto::internal::v1 as proto;
+use gristmill_proto::v1::FunctionFigures;
 use prost::Message as _;
 
 use super::journal::StoredJournal;
 use super::tasklog::TaskLog;
+use crate::control::limits::FIGURES_LEVEL;
 use crate::control::limits::SLOTS;
 use crate::node::rpc::MAX_MESSAGE_BYTES;
 
@@ -47,12 +50,22 @@ pub(crate) struct Controls {
     pub(crate) only_waits: Arc<AtomicBool>,
     /// Counters of the user code so far.
     pub(crate) counters: Arc<Mutex<Vec<proto::Counter>>>,
+    /// For a map: the part of its input with which its code has finished, if the code says so.
+    pub(super) processed_ppm: Arc<Mutex<Option<u32>>>,
+    /// What the functions of a Dataset have done so far. `None` if the cluster's feature level does not keep that.
+    pub(super) functions: Option<Arc<Mutex<Vec<FunctionFigures>>>>,
     pub(crate) log: TaskLog,
     /// The attempt's journal, if its job has a checkpoint.
     pub(super) journal: Option<Arc<StoredJournal>>,
     /// The checkpoint that holds the journal.
     pub(super) checkpoint: Option<Arc<dyn CheckpointStore>>,
     pub(super) share: Share,
+}
+
+impl Controls {
+    pub(super) fn figures(&self) -> Vec<FunctionFigures> {
+        self.functions.as_ref().map(|functions| lock(functions).clone()).unwrap_or_default()
+    }
 }
 
 /// An attempt's part of its job's `concurrency`.
@@ -176,7 +189,9 @@ impl AttemptTable {
             fetched: attempt.controls.fetched.load(Relaxed),
             given_ms: attempt.given_ms,
             share: attempt.controls.share.held,
-            counters: attempt.controls.counters.lock().unwrap_or_else(PoisonError::into_inner).clone(),
+            counters: lock(&attempt.controls.counters).clone(),
+            processed_ppm: *lock(&attempt.controls.processed_ppm),
+            functions: attempt.controls.figures(),
         });
         let mut running: Vec<_> = running.collect();
         let mut reports = Vec::new();
@@ -209,6 +224,7 @@ impl AttemptTable {
 
         let slow_jobs = std::mem::take(&mut self.slow_jobs);
         proto::Poll {
+            load: None,
             incarnation: self.incarnation,
             sequence: self.sequence,
             free_slots: self.slots.saturating_sub(self.busy()),
@@ -286,7 +302,9 @@ impl AttemptTable {
                 continue;
             }
 
-            let controls = Controls { share: Share { held: assignment.share, total: 0 }, ..Controls::default() };
+            let share = Share { held: assignment.share, total: 0 };
+            let functions = if assignment.level >= FIGURES_LEVEL { Some(Arc::default()) } else { None };
+            let controls = Controls { share, functions, ..Controls::default() };
             // Track the parent job too, because its datasets stay in the cache after their pass has ended.
             for job in [task.job, assignment.parent] {
                 if job != 0 {

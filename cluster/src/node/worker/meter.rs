@@ -1,4 +1,4 @@
-//! Observes the engine during an attempt: its progress and counters go into the polls, and its messages into the log.
+//! Observes the engine during an attempt: its progress, counters and figures go into the polls, and its messages into the log.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -7,15 +7,17 @@ use std::sync::{Arc, Mutex};
 
 use gristmill_engine::job::{CheckpointStore, Journal, LiveCounters, Observer, Phase};
 use gristmill_engine::stats::counters::to_bits;
+use gristmill_engine::stats::functions::Figures;
 use gristmill_engine::sync::lock;
 use gristmill_proto::internal::v1 as wire;
+use gristmill_proto::v1::FunctionFigures;
 use gristmill_proto::v1::log_line::Kind as LineKind;
 
 use super::attempt_table::{Controls, Share};
 use super::journal::StoredJournal;
 use super::tasklog::TaskLog;
-use crate::control::counters;
 use crate::control::limits::COUNTERS;
+use crate::control::{counters, figures};
 use crate::node::NOTE;
 use crate::node::env::Env;
 use crate::node::secrets::Mask;
@@ -40,10 +42,13 @@ pub(super) struct Meter {
     progress: Arc<AtomicU32>,
     counters: Arc<Mutex<Vec<wire::Counter>>>,
     so_far: Mutex<LiveCounters>,
+    processed_ppm: Arc<Mutex<Option<u32>>>,
+    functions: Option<Arc<Mutex<Vec<FunctionFigures>>>>,
     /// The range of the task's overall progress that this meter covers, in parts per million.
     span_ppm: Range<u32>,
     total: AtomicU64,
     done: AtomicU64,
+    processed: AtomicU64,
     /// Whether user code has reported an exception. Later log lines are marked as its traceback.
     has_failed: AtomicBool,
 }
@@ -60,11 +65,24 @@ impl Meter {
             progress: controls.progress.clone(),
             counters: controls.counters.clone(),
             so_far: Mutex::default(),
+            processed_ppm: controls.processed_ppm.clone(),
+            functions: controls.functions.clone(),
             span_ppm,
             total: AtomicU64::new(0),
             done: AtomicU64::new(0),
+            processed: AtomicU64::new(0),
             has_failed: AtomicBool::new(false),
         }
+    }
+
+    /// Adds `n` units of work to `sum`, and returns the task's progress for that sum.
+    fn ppm_after(&self, sum: &AtomicU64, n: u64) -> u32 {
+        let total = self.total.load(Relaxed).max(1);
+        let Range { start, end } = self.span_ppm;
+        let done_before = sum.fetch_add(n, Relaxed);
+        let done = (done_before + n).min(total);
+        let ppm = u64::from(start) + u64::from(end - start) * done / total;
+        ppm as u32
     }
 }
 
@@ -78,12 +96,25 @@ impl Observer for Meter {
     }
 
     fn advance(&self, n: u64) {
-        let total = self.total.load(Relaxed).max(1);
-        let Range { start, end } = self.span_ppm;
-        let done_before = self.done.fetch_add(n, Relaxed);
-        let done = (done_before + n).min(total);
-        let ppm = u64::from(start) + u64::from(end - start) * done / total;
-        self.progress.fetch_max(ppm as u32, Relaxed);
+        self.progress.fetch_max(self.ppm_after(&self.done, n), Relaxed);
+    }
+
+    fn processed(&self, n: u64) {
+        *lock(&self.processed_ppm) = Some(self.ppm_after(&self.processed, n));
+    }
+
+    fn functions(&self, _: &str, reported: Figures) {
+        let Some(shared) = &self.functions else { return };
+        let mask = self.log.mask();
+        let mut functions = figures::messages(&reported);
+        for function in &mut functions {
+            function.name = mask.cut_text(&function.name);
+            for detail in function.lines.iter_mut().chain(&mut function.errors) {
+                detail.name = mask.cut_text(&detail.name);
+                detail.example = mask.cut_text(&detail.example);
+            }
+        }
+        *lock(shared) = functions;
     }
 
     fn note(&self, message: &str) {

@@ -328,7 +328,7 @@ impl<E: Env> Inner<E> {
                 return End::Stopped;
             }
 
-            let poll = self.attempts().poll();
+            let poll = proto::Poll { load: self.env.load(), ..self.attempts().poll() };
             let wants_tasks = poll.free_slots > 0;
             let poll = Bytes::from(poll.encode_to_vec());
             let timeout = wait + knob!(NETWORK_DELAY, 1000, 3000);

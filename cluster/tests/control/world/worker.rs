@@ -81,6 +81,7 @@ impl Worker {
             given_ms: r.assignment.given_ms,
             share: r.assignment.share,
             counters: vec![wire::Counter { name: "tasks".into(), value: 1 }],
+            ..wire::Running::default()
         };
         let busy = u32::try_from(self.tasks.len()).unwrap();
         let known = |(job, (epoch, list, position)): (&u64, &(u32, u64, u32))| wire::SegmentsKnown {
@@ -91,6 +92,7 @@ impl Worker {
         };
         wire::Poll {
             slow_jobs: Vec::new(),
+            load: None,
             incarnation,
             sequence: self.sequence,
             free_slots: self.slots.saturating_sub(busy),

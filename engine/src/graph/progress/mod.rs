@@ -16,6 +16,7 @@ use super::{Graph, Join, Pass, Repeat, Step, Until, Work, Writes};
 use crate::mem::multimap::Multimap;
 use crate::row::OutputFormat;
 use crate::stats::Counters;
+use crate::stats::functions::Figures;
 
 /// A pass to run.
 #[derive(Clone, Debug)]
@@ -86,6 +87,15 @@ pub struct Progress {
     /// it.
     #[serde(default)]
     pub step_ms: BTreeMap<usize, u64>,
+    /// The figures of a Dataset's functions in all passes. The code that runs the passes updates it.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Figures::is_empty")]
+    pub functions: Figures,
+    /// The heaviest keys of the latest pass that had any: each with its values and its part. The code that runs the
+    /// passes updates it.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub heaviest: Vec<(Vec<u8>, u64, u32)>,
     /// Whether the result of each step but the last is also written as text.
     #[serde(rename = "keeps")]
     keeps_steps: bool,

@@ -43,6 +43,13 @@ impl Schema {
         &self.columns
     }
 
+    /// The name and the type of each column. Only Parquet has types.
+    pub(super) fn types(&self) -> Vec<(String, String)> {
+        let types = self.batch().ok().flatten().map(|batch| batch.type_names()).unwrap_or_default();
+        let types = types.into_iter().chain(std::iter::repeat(String::new()));
+        self.columns.iter().cloned().zip(types).collect()
+    }
+
     pub(super) fn has_large_integers(&self, column: &str) -> bool {
         self.large_integers.iter().any(|path| path == column)
     }

@@ -6,6 +6,7 @@ use serde::Serialize;
 
 use super::listed::folder_of;
 use super::{Summary, Table, with_records};
+use crate::output::commit::PartEntry;
 use crate::row::OutputFormat;
 
 /// A table at one version.
@@ -49,6 +50,16 @@ pub struct Partition {
 }
 
 impl Table {
+    /// The name and the type of each column that the table has recorded. Only Parquet has types.
+    pub fn column_types(&self) -> Vec<(String, String)> {
+        self.log.schema.types()
+    }
+
+    /// The first of its parts that has rows.
+    pub fn first_part(&self) -> Option<&PartEntry> {
+        with_records(&self.manifest.parts).next()
+    }
+
     /// Describes the table.
     pub fn state(&self) -> State {
         let mut partitions: BTreeMap<&str, Partition> = BTreeMap::new();

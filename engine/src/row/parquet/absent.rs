@@ -131,6 +131,9 @@ impl Batch {
         pub(crate) fn row(self: &Self, usize) -> Result<Value<'_>, String>;
         pub(crate) fn describe_types(self: &Self, &[(&str, &str, bool)]) -> Result<Vec<u8>, String>;
         pub(crate) fn bytes(self: &Self) -> usize;
+        pub(crate) fn reached(self: &Self) -> u64;
+        pub(crate) fn reaching(self: Self, u64) -> Self;
+        pub(crate) fn type_names(self: &Self) -> Vec<String>;
         pub(crate) fn columns(self: &Self) -> Columns;
         pub(crate) fn typed_columns(self: &Self) -> Columns;
         pub(crate) fn widened_in(self: &Self, &Self) -> Vec<super::Widened>;

@@ -33,6 +33,8 @@ pub struct Batch {
     pub(super) arrow: RecordBatch,
     /// Where the rows can be read again, if some of their columns were not decoded.
     pub(super) origin: Option<Origin>,
+    /// See [`Batch::reached`].
+    pub(super) reached: u64,
 }
 
 // Arrow arrays are immutable, so a panic cannot leave a batch inconsistent.
@@ -73,7 +75,21 @@ pub(super) fn is_same(a: &Value<'_>, b: &Value<'_>) -> bool {
 
 impl Batch {
     pub(super) fn new(arrow: RecordBatch) -> Self {
-        Self { arrow, origin: None }
+        Self { arrow, origin: None, reached: 0 }
+    }
+
+    /// For a task's progress: how many bytes of its range of the file belong to the rows up to the end of this batch.
+    pub(crate) fn reached(&self) -> u64 {
+        self.reached
+    }
+
+    pub(crate) fn reaching(self, reached: u64) -> Self {
+        Self { reached, ..self }
+    }
+
+    /// The type of each column, as Arrow names it.
+    pub(crate) fn type_names(&self) -> Vec<String> {
+        self.fields().iter().map(|field| field.data_type().to_string()).collect()
     }
 
     pub(super) fn fields(&self) -> &arrow_schema::Fields {

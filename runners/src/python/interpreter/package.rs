@@ -63,9 +63,9 @@ const EMBEDDED: Programs = package!(
         "tables" "verdicts" "window";
     "_checkpoint/": "__init__" "calls" "definitions" "fingerprints" "late_files" "named_files" "records"
         "released_versions" "source_files" "versions";
-    "_client/": "__init__" "argument_types" "arrow_results" "attached" "call_counts" "cell_texts" "checkpoints"
-        "cluster" "display" "errors" "hints" "images" "paths" "places" "profile" "progress" "record_table" "sequence"
-        "session" "spellings" "stored" "stream" "tables" "user_tracebacks" "value_types";
+    "_client/": "__init__" "advice" "argument_types" "arrow_results" "attached" "call_counts" "cell_texts"
+        "checkpoints" "cluster" "display" "errors" "hints" "images" "paths" "places" "profile" "progress" "record_table"
+        "sequence" "session" "spellings" "stored" "stream" "tables" "user_tracebacks" "value_types";
     "_codec/": "__init__" "arrow" "batches" "blocks" "cast_columns" "casts" "cells" "classes" "columns" "conversions"
         "inference" "keys" "large_group" "libraries" "nearest" "nested" "origins" "results" "schemas" "series" "tables"
         "tags" "types" "values";
@@ -74,15 +74,15 @@ const EMBEDDED: Programs = package!(
         "iteration" "joins" "keys_method" "keywords" "known_columns" "options" "reading" "reprs" "result" "saved_calls"
         "service_options" "sources" "splits" "table" "totals" "write_options" "writers";
     "_job_file/": "__init__" "check" "fingerprints" "job" "operators" "shadowed_builtins" "steps";
-    "_operators/": "__init__" "base" "batches" "chains" "choosing" "columns" "combine" "declared" "each" "ends" "groups"
-        "joins" "limits" "numbering" "ordering" "reshaping" "saved_tables" "skipped" "sums" "totals" "views";
-    "_plan/": "__init__" "actions" "captures" "explain" "graph" "identities" "inference" "jobs" "lowering"
+    "_operators/": "__init__" "base" "batches" "chains" "choosing" "columns" "combine" "declared" "each" "ends" "flows"
+        "groups" "joins" "limits" "numbering" "ordering" "reshaping" "saved_tables" "skipped" "sums" "totals" "views";
+    "_plan/": "__init__" "actions" "captions" "captures" "explain" "graph" "identities" "inference" "jobs" "lowering"
         "narrow_groups" "needs" "nodes" "physical" "planner" "probing" "reshaped" "reshaping" "saving" "schema"
         "shipping" "totals" "unsendable";
     "_script/": "__init__" "bytecode" "context" "expressions" "failures" "generators" "literals" "logs" "masking"
         "modules" "off_path" "process" "reach" "references" "scopes" "settings" "state" "subscripts" "user_warnings"
         "values" "variables";
-    "_task/": "__init__" "frames" "output" "pairs" "position" "profile" "raised" "shuffle" "streams" "task" "tracebacks"
-        "views" "writer";
+    "_task/": "__init__" "figures" "frames" "output" "pairs" "position" "profile" "raised" "shuffle" "streams" "task"
+        "tracebacks" "views" "writer";
     "_worker/": "__init__" "actor" "again" "classes" "input" "main" "names" "plan" "raised" "released" "serve";
 );

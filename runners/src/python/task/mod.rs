@@ -9,11 +9,14 @@ pub(crate) mod limit;
 pub(crate) mod precautions;
 
 use gristmill_engine::app::Format;
+use gristmill_engine::error::Advice;
 use gristmill_engine::format::records;
 use gristmill_engine::job::Observer;
 use gristmill_engine::row::Batch;
 use gristmill_engine::runner::{Attempt, AttemptError, BadRecord, Counters, Failed, RangeRequest, Session};
 use gristmill_engine::stats::counters;
+use gristmill_engine::stats::functions::Figures;
+use serde::Deserialize;
 
 use super::calls::Calls;
 use super::codec::marshal::Reader;
@@ -46,6 +49,16 @@ pub(crate) enum Assigned<'t> {
     Later(Start<'t>),
 }
 
+/// The payload of [`Up::Heartbeat`] from a task.
+#[derive(Deserialize)]
+struct Heartbeat {
+    /// Bytes of the frames with which the task has finished.
+    bytes: u64,
+    /// For a map task of a Dataset: the records in these frames.
+    records: Option<u64>,
+    functions: Figures,
+}
+
 /// A running task.
 pub(crate) struct Task<'t> {
     pool: &'t Pool,
@@ -63,6 +76,9 @@ pub(crate) struct Task<'t> {
     /// sent frame.
     sent: usize,
     frame_remainder: usize,
+    /// Bytes of all frames that were sent, and of those with which the interpreter has finished, as of its last heartbeat.
+    sent_total: u64,
+    finished_total: u64,
     /// Name and format of each input file that was announced but not yet passed to the feeder.
     next_inputs: Vec<(String, Format)>,
     /// `None` for the task of a helper.
@@ -117,6 +133,8 @@ impl<'t> Task<'t> {
             feeder,
             sent: 0,
             frame_remainder: 0,
+            sent_total: 0,
+            finished_total: 0,
             next_inputs: Vec::new(),
             calls: None,
             guard: None,
@@ -216,6 +234,7 @@ impl<'t> Task<'t> {
         }
 
         self.sent += written;
+        self.sent_total += written as u64;
         self.frame_remainder -= written;
 
         // With a slow interpreter the buffer never becomes empty. Compact it once half of it is sent, so that no more
@@ -263,7 +282,7 @@ impl<'t> Task<'t> {
         let bad = self.feeder.bad_records();
         let Some(BadRecord { at, reason, .. }) = bad.first() else { return Ok(()) };
         self.done = *at as u64;
-        Err(failed(format!("a record cannot be read: {reason}; --skip-bad-records N allows skipping it")))
+        Err(failed(format!("a record cannot be read: {reason}; {}", Advice::SkipBadRecords)))
     }
 
     /// If the task streams its output, moves `out` into the stream. Call this before returning to the engine, which
@@ -362,9 +381,7 @@ impl<'t> Task<'t> {
                 }
             }
             Up::Heartbeat => {
-                if let Ok((records, share)) = serde_json::from_slice(payload) {
-                    self.job_observer.records(&self.name, records, share);
-                }
+                self.handle_heartbeat(payload);
                 Ok(())
             }
             Up::Rows => self.feeder.router.outlet.rows(payload, out).map_err(failed),
@@ -429,6 +446,17 @@ impl<'t> Task<'t> {
             Up::Failed => self.handle_failure(payload),
             Up::Loaded => Ok(()),
             Up::Built => Err(failed(frame.unexpected())),
+        }
+    }
+
+    fn handle_heartbeat(&mut self, payload: &[u8]) {
+        let Ok(Heartbeat { bytes, records, functions }) = serde_json::from_slice(payload) else { return };
+        self.finished_total = bytes;
+        if let Some(records) = records {
+            self.job_observer.records(&self.name, records, None);
+        }
+        if !functions.is_empty() {
+            self.job_observer.functions(&self.name, functions);
         }
     }
 
@@ -641,6 +669,16 @@ impl Session for Task<'_> {
         }
         self.bad.sort_by_key(|bad| bad.at);
         std::mem::take(&mut self.bad)
+    }
+
+    fn processed_fraction(&self) -> Option<f64> {
+        if self.start.is_some() {
+            return Some(1.0);
+        }
+
+        let unsent = self.feeder.router.frames.len() - self.sent;
+        let all_frames = self.sent_total + unsent as u64;
+        Some((self.finished_total as f64 / all_frames.max(1) as f64).min(1.0))
     }
 
     fn unread(&self) -> u64 {

@@ -8,9 +8,15 @@ use serde_json::{Value, json};
 
 use super::json_array;
 use crate::cli::client::{ClusterArgs, WITHIN, answered, block_on, channel, finish};
+use crate::cli::output::failure::one_line;
 use crate::cli::output::{Failure, format, output, stdout, table};
+use gristmill_cluster::control::figures;
 use gristmill_engine::sizes::{Size, counted};
+use gristmill_server::dates::now_ms;
 use gristmill_server::net::grpc_status;
+use gristmill_server::trace::Trace;
+use gristmill_server::trace::names::{Caption, name};
+use gristmill_server::trace::remaining::remaining_text;
 use gristmill_server::trace::report::{app, state, step_result};
 
 pub(super) fn commands(program: &str, root: Command) -> Command {
@@ -82,7 +88,7 @@ fn as_json(job: &api::JobStatus) -> Value {
         counts.map(|tasks| {
             json!({
                 "total": tasks.total, "done": tasks.done, "running": tasks.running, "backups": tasks.backups,
-                "failures": tasks.failures,
+                "failures": tasks.failures, "progress": f64::from(tasks.progress_ppm) / 1e6,
             })
         })
     };
@@ -106,7 +112,7 @@ fn as_json(job: &api::JobStatus) -> Value {
         "maps": counts(job.maps.as_ref()), "reduces": counts(job.reduces.as_ref()), "input_bytes": job.input_bytes,
         "bad_records": job.bad_records, "output_records": job.output_records, "output_bytes": job.output_bytes,
         "counters": job.all_counters(), "error": error, "retry_of": job.retry_of, "next": job.next,
-        "notices": job.notices,
+        "notices": job.notices, "name": name(job), "functions": figures::summed(&job.functions),
         "heaviest": job.heaviest.iter().map(heavy).collect::<Vec<_>>(),
         "steps": job.steps.iter().map(step).collect::<Vec<_>>(), "parent": job.parent,
         "pass": job.pass.as_ref().map(|pass| json!({"job": pass.job, "label": pass.label})),
@@ -138,6 +144,10 @@ pub(super) fn jobs(matches: &ArgMatches) -> Result<(), Failure> {
             if format == "wide" {
                 head.extend(["USER", "OUTPUT", "RECORDS"]);
             }
+            let has_names = jobs.iter().any(|job| own_name(job).is_some());
+            if has_names {
+                head.push("NAME");
+            }
 
             let row = |job: &api::JobStatus| {
                 let mut row =
@@ -145,6 +155,9 @@ pub(super) fn jobs(matches: &ArgMatches) -> Result<(), Failure> {
                 if format == "wide" {
                     let output = job.spec.as_ref().map(|spec| spec.output.clone()).unwrap_or_default();
                     row.extend([job.principal.clone(), output, job.output_records.to_string()]);
+                }
+                if has_names {
+                    row.push(own_name(job).unwrap_or_default());
                 }
                 row
             };
@@ -156,15 +169,27 @@ pub(super) fn jobs(matches: &ArgMatches) -> Result<(), Failure> {
     })
 }
 
+/// The name of a job, if it does not simply follow from its app.
+fn own_name(job: &api::JobStatus) -> Option<String> {
+    let name = name(job);
+    let is_of_app = name.split(' ').next() == Some(&app(job));
+    if is_of_app { None } else { Some(one_line(&name)) }
+}
+
 fn state_text(job: &api::JobStatus) -> String {
     let spec = job.spec.clone().unwrap_or_default();
     let mut command_line = vec![app(job)];
-    command_line.extend(spec.app.unwrap_or_default().arguments);
+    // The arguments of a Dataset's job are its plan.
+    if Caption::of(job).is_none() {
+        command_line.extend(spec.app.unwrap_or_default().arguments);
+    }
 
     let mut rows = vec![
         ("job", job.id.clone()),
+        ("name", own_name(job).unwrap_or_default()),
         ("app", command_line.join(" ")),
         ("state", state(job)),
+        ("time left", remaining_text(job, &Trace::default(), now_ms()).unwrap_or_default()),
         ("inputs", spec.inputs.join(" ")),
         ("output", spec.output),
         ("maps", tasks(job.maps.as_ref())),
@@ -184,6 +209,7 @@ fn state_text(job: &api::JobStatus) -> String {
         rows.push(("latest pass", format!("{}: job {}", pass.label, pass.job)));
     }
     rows.push(("pass of", job.parent.clone()));
+    rows.extend(figures::summed(&job.functions).lines().into_iter().map(|line| ("function", line)));
 
     let counters = job.all_counters().iter().map(|(name, n)| format!("{name}={n}")).collect::<Vec<_>>();
     rows.push(("counters", counters.join(" ")));
@@ -227,6 +253,21 @@ pub(super) fn job(program: &str, matches: &ArgMatches) -> Result<(), Failure> {
     }
 }
 
+fn load_as_json(load: api::WorkerLoad) -> Value {
+    json!({
+        "busy_millicores": load.busy_millicores, "cores": load.cores, "used_memory_bytes": load.used_memory_bytes,
+        "memory_bytes": load.memory_bytes, "free_scratch_bytes": load.free_scratch_bytes,
+    })
+}
+
+fn load_cells(load: api::WorkerLoad) -> [String; 3] {
+    [
+        format!("{:.1}/{}", f64::from(load.busy_millicores) / 1e3, load.cores),
+        format!("{}/{}", Size(load.used_memory_bytes), Size(load.memory_bytes)),
+        load.free_scratch_bytes.map(|bytes| Size(bytes).to_string()).unwrap_or_default(),
+    ]
+}
+
 pub(super) fn workers(matches: &ArgMatches) -> Result<(), Failure> {
     let mut client = ClusterClient::new(channel(matches)?);
     let request = grpc_status::request(api::WorkersRequest {}, WITHIN);
@@ -238,6 +279,7 @@ pub(super) fn workers(matches: &ArgMatches) -> Result<(), Failure> {
                 json!({
                     "name": worker.name, "address": worker.address, "state": worker.state, "slots": worker.slots,
                     "busy_slots": worker.busy_slots, "incarnation": worker.incarnation, "apps": worker.apps,
+                    "capabilities": worker.capabilities, "jobs": worker.jobs, "load": worker.load.map(load_as_json),
                 })
             };
             json_array(workers.iter().map(as_json))
@@ -246,7 +288,7 @@ pub(super) fn workers(matches: &ArgMatches) -> Result<(), Failure> {
         format => {
             let mut rows = vec![["WORKER", "STATE", "BUSY", "ADDRESS"].map(String::from).to_vec()];
             if format == "wide" {
-                rows[0].push("APPS".into());
+                rows[0].extend(["APPS", "CORES", "MEMORY", "FREE SCRATCH", "CAPABILITIES", "JOBS"].map(String::from));
             }
 
             for worker in &workers {
@@ -254,6 +296,9 @@ pub(super) fn workers(matches: &ArgMatches) -> Result<(), Failure> {
                 let mut row = vec![worker.name.clone(), worker.state.clone(), busy, worker.address.clone()];
                 if format == "wide" {
                     row.push(worker.apps.join(","));
+                    row.extend(worker.load.map(load_cells).unwrap_or_default());
+                    row.push(worker.capabilities.join(","));
+                    row.push(worker.jobs.join(","));
                 }
                 rows.push(row);
             }

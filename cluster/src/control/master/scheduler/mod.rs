@@ -26,6 +26,7 @@ use gristmill_proto::internal::v1::task_change::What;
 use super::fleet::Worker;
 use super::pool::Demand;
 use crate::control::accounts::Access;
+use crate::control::figures;
 use crate::control::ids::{AttemptId, Stage, TaskId};
 use crate::control::job::Job;
 use crate::control::limits::WHOLE_PPM;
@@ -290,6 +291,8 @@ impl Scheduler {
         let Some(running) = self.attempts.get_mut(&attempt) else { return false };
         running.progress_ppm = report.progress_ppm.min(WHOLE_PPM);
         running.counters = bounded_counters(report.counters.clone());
+        running.processed_ppm = report.processed_ppm.map(|ppm| ppm.min(WHOLE_PPM));
+        running.functions = figures::summed(&report.functions);
         let is_newly_fetched = report.fetched && !running.fetched;
         let has_fetched = is_newly_fetched && running.task.stage == Stage::Reduce;
         if has_fetched {

@@ -5,6 +5,7 @@ use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1::{JobStatus, TaskCounts};
 
 use super::Scheduler;
+use crate::control::figures;
 use crate::control::job::Job;
 use crate::control::limits::{FETCHED_PPM, WHOLE_PPM};
 
@@ -24,7 +25,8 @@ fn add_counters(status: &mut JobStatus, counters: &[wire::Counter]) {
 
 impl Scheduler {
     /// Adds the running tasks and their progress to `status`, which so far covers only the job's finished tasks.
-    pub(crate) fn add_progress(&self, job: &Job, status: &mut JobStatus) {
+    pub(crate) fn add_progress(&self, job: &Job, now_ms: u64, status: &mut JobStatus) {
+        let mut functions = figures::summed(&status.functions);
         let mut maps = status.maps.unwrap_or_default();
         let mut reduces = status.reduces.unwrap_or_default();
         let finished = |counts: &TaskCounts| u64::from(counts.done) * u64::from(WHOLE_PPM);
@@ -54,11 +56,12 @@ impl Scheduler {
             let has_result = job.task(*stage, *partition).is_some_and(|record| record.result.is_some());
             if !has_result {
                 add_counters(status, &furthest.counters);
+                functions.add(&furthest.functions);
             }
 
             let ppm = furthest.progress_ppm;
             if *stage == wire::Stage::Map {
-                mapped += u64::from(ppm);
+                mapped += u64::from(furthest.processed_ppm.unwrap_or(ppm));
             } else if furthest.fetched || ppm > FETCHED_PPM {
                 // `ppm` is checked too, because `fetched` may be unset for a finished attempt: if its report does not
                 // fit into the poll, the worker only sends full progress.
@@ -78,5 +81,8 @@ impl Scheduler {
         reduces.progress_ppm = mean(reduced, &reduces);
         status.maps = Some(maps);
         status.reduces = Some(reduces);
+
+        let until_ms = if job.has_ended() { job.ended_ms } else { now_ms };
+        status.functions = figures::messages(&functions.during(until_ms.saturating_sub(job.started_ms)));
     }
 }

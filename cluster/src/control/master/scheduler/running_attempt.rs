@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use gristmill_engine::stats::functions::Figures;
 use gristmill_proto::internal::v1 as wire;
 
 use crate::control::ids::{Stage, TaskId};
@@ -28,6 +29,10 @@ pub(crate) struct RunningAttempt {
     pub(crate) share: u32,
     /// Values of the app's counters so far.
     pub(crate) counters: Vec<wire::Counter>,
+    /// For a map: the part of its input with which its code has finished, if the code says so.
+    pub(crate) processed_ppm: Option<u32>,
+    /// What the functions of a Dataset have done so far.
+    pub(crate) functions: Figures,
 }
 
 impl RunningAttempt {
@@ -46,6 +51,8 @@ impl RunningAttempt {
             backup: false,
             share: 0,
             counters: Vec::new(),
+            processed_ppm: None,
+            functions: Figures::default(),
         }
     }
 

@@ -5,12 +5,19 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::time::Duration;
 
+use gristmill_cluster::control::figures;
 use gristmill_cluster::node::NOTE;
+use gristmill_engine::error::Message;
 use gristmill_engine::job::Observer as _;
 use gristmill_engine::registry::Entry;
+use gristmill_engine::stats::counters;
+use gristmill_engine::sync::lock;
 use gristmill_proto::v1 as api;
 use gristmill_proto::v1::jobs_client::JobsClient;
 use gristmill_proto::v1::log_line::Kind;
+use gristmill_server::dates::now_ms;
+use gristmill_server::trace::Trace;
+use gristmill_server::trace::remaining::remaining_text;
 use gristmill_server::trace::report::state;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
@@ -143,7 +150,12 @@ async fn ended(client: &Client, job: &str, observer: &ProgressObserver) -> Resul
     let mut lost_at = None;
     let mut is_outage_reported = false;
     loop {
-        let error = match statuses.receive().await {
+        let received = statuses.receive().await;
+        if let Ok(status) = &received {
+            lock(&observer.functions).replace(figures::summed(&status.functions));
+        }
+
+        let error = match received {
             Ok(status) if has_ended(&status) => return Ok(status),
             Ok(status) => {
                 if is_outage_reported {
@@ -191,6 +203,14 @@ fn progress(status: &api::JobStatus) -> String {
             text += &format!(", {name} {}/{}", tasks.done, tasks.total);
         }
     }
+    if let Some(left) = remaining_text(status, &Trace::default(), now_ms()) {
+        text += &format!("; left: {left}");
+    }
+    for (name, count) in status.all_counters() {
+        if !counters::is_internal(&name) {
+            text += &format!(", {name} {count}");
+        }
+    }
     if let Some(reason) = status.notices.first() {
         text += &format!("; waiting: {reason}");
     }
@@ -205,7 +225,7 @@ fn report(status: &api::JobStatus, failure: Option<api::LogLine>) -> Value {
         let line = failure.as_ref().map(|failure| &failure.line);
         json!({
             "kind": reason, "code": code, "message": error.message, "next_step": error.next_step,
-            "exception": exception, "where": line,
+            "exception": exception, "where": line, "worded": [Message::read(&error.message), Message::read(&error.next_step)],
         })
     });
     let step = |step: &api::StepStatus| json!({"name": step.name, "records": step.records, "note": step.note});
@@ -217,7 +237,7 @@ fn report(status: &api::JobStatus, failure: Option<api::LogLine>) -> Value {
     json!({
         "job": status.id, "error": error, "counters": status.all_counters(), "bad_records": status.bad_records,
         "steps": steps, "heaviest": heaviest, "bad_list": submit::bad_records(status), "output": spec.output,
-        "arguments": spec.app.unwrap_or_default().arguments,
+        "arguments": spec.app.unwrap_or_default().arguments, "records": status.output_records,
     })
 }
 

@@ -1,0 +1,245 @@
+"""Counts what the functions of a Dataset do in a task: their rows, calls and failures.
+
+A heartbeat carries these figures to the program, which adds them up
+(engine/src/stats/functions.rs). No result depends on them.
+"""
+
+from __future__ import annotations
+
+import sys
+import threading
+import traceback
+from collections import defaultdict
+from itertools import compress, repeat
+from operator import length_hint
+from typing import Any, Dict, Iterable, Iterator, Mapping, NamedTuple, Sequence, Tuple
+
+from gristmill._codec.batches import Empty
+from gristmill._codec.tables import Whole
+from gristmill._task import profile
+from gristmill._task.tracebacks import is_package_file, reason_of, unwrapped
+from gristmill._task.writer import Record, Records, UserFunction, Writer
+
+# The fields of `Function` in engine/src/stats/functions.rs.
+Figures = Dict[str, Any]
+# A function's name, a kind of error or `RETRIED`, the number of calls, and an error's text.
+Incident = Tuple[str, str, int, str]
+RETRIED = ""
+# Maximum kinds of errors that an interpreter tells apart. Further ones count as `OTHER_ERRORS`.
+MAX_KINDS = 100
+OTHER_ERRORS = "other errors"
+# Maximum source lines and kinds of errors that are reported for a function.
+MAX_DETAILS = 3
+LIST_ITERATOR: type = type(iter([]))
+
+# The number of calls, and the text of the first error, by function and kind. Calls in several
+# threads may fail at once.
+incidents: dict[tuple[str, str], tuple[int, str]] = {}
+LOCK = threading.Lock()
+
+
+def name_of(function: UserFunction) -> str | None:
+    """The name that the profile gives to a function. None if the package has supplied it."""
+    inner: Any = getattr(function, "func", function)
+    if isinstance(inner, type) and "__call__" in dir(inner):
+        inner = inner.__call__
+
+    code = getattr(inner, "__code__", None) or getattr(type(inner).__call__, "__code__", None)
+    if code and is_package_file(code.co_filename):
+        return None
+
+    name = profile.name_of(inner)
+    return None if name == profile.OTHER else name
+
+
+def add(name: str, kind: str, count: int, example: str) -> None:
+    with LOCK:
+        if kind != RETRIED and (name, kind) not in incidents and len(incidents) >= MAX_KINDS:
+            kind = OTHER_ERRORS
+        earlier_count, first_example = incidents.get((name, kind), (0, example))
+        incidents[name, kind] = earlier_count + count, first_example
+
+
+def count_retry(function: UserFunction) -> None:
+    add(name_of(function) or "", RETRIED, count=1, example="")
+
+
+def count_failure(function: UserFunction, error: BaseException, status: int | None) -> None:
+    """Errors are of one kind if they have the same class, HTTP status and source line."""
+    error = unwrapped(error)
+    place = profile.place_of(list(traceback.walk_tb(error.__traceback__)))
+    class_name = type(error).__name__
+    kind = f"{class_name} {status} ({place})" if status else f"{class_name} ({place})"
+
+    name = name_of(function) or ""
+    example = "" if (name, kind) in incidents else reason_of(error)
+    add(name, kind, count=1, example=example)
+
+
+def take() -> list[Incident]:
+    with LOCK:
+        taken = [(*key, count, example) for key, (count, example) in incidents.items()]
+        incidents.clear()
+    return taken
+
+
+def merge(others: Iterable[Incident]) -> None:
+    for incident in others:
+        add(*incident)
+
+
+class Count:
+    """Counts the records that are taken from iterators, without a step of Python for each.
+
+    The heartbeat's thread may read it at any time.
+    """
+
+    def __init__(self) -> None:
+        # The count at the end of the current iterator, and an iterator that has as many items left.
+        self.state: tuple[int, Iterator[Any]] = 0, iter(())
+
+    @property
+    def items(self) -> int:
+        final_count, remaining = self.state
+        return final_count - length_hint(remaining)
+
+    @property
+    def rows(self) -> int:
+        return self.items
+
+    def counting(self, records: Records) -> Iterator[Record]:
+        records = iter(records)
+        if type(records) is LIST_ITERATOR:
+            self.state = self.items + length_hint(records), records
+            return records
+
+        ticks = repeat(True, sys.maxsize)
+        self.state = self.items + sys.maxsize, ticks
+        return compress(records, ticks)
+
+
+class BatchCount(Count):
+    """Counts batches and their rows."""
+
+    def __init__(self, are_results: bool) -> None:
+        """Among results, only a `Whole` is a batch."""
+        self.are_results = are_results
+        self.batches = 0
+        self.batched_rows = 0
+
+    @property
+    def items(self) -> int:
+        return self.batches
+
+    @property
+    def rows(self) -> int:
+        return self.batched_rows
+
+    def counting(self, batches: Records) -> Iterator[Record]:
+        for batch in batches:
+            if type(batch) is not Empty:
+                self.batches += 1
+                self.batched_rows += self.rows_of(batch)
+            yield batch
+
+    def rows_of(self, batch: Record) -> int:
+        if not self.are_results:
+            return len(batch)
+        if type(batch) is not Whole:
+            return 1
+
+        rows = batch.table
+        if isinstance(rows, Mapping):
+            rows = next(iter(rows.values()), ())
+        try:
+            return len(rows)
+        except TypeError:
+            return 0
+
+
+class Counted(Writer):
+    """Counts the records that a window writes."""
+
+    def __init__(self, out: Writer, count: Count) -> None:
+        self.out = out
+        self.count = count
+
+    def write(self, records: Records) -> None:
+        self.out.write(self.count.counting(records))
+
+    def end_input_frame(self, length: int) -> None:
+        self.out.end_input_frame(length)
+
+    def flush(self) -> None:
+        self.out.flush()
+
+
+class Flow(NamedTuple):
+    """What has passed through a function so far."""
+
+    # Its place in the task's chain, from 1.
+    position: int
+    name: str
+    rows_in: int
+    rows_out: int
+    # The calls without retries, and those that a checkpoint has saved.
+    first_calls: int
+    reused: int
+
+
+def of_task(step: int, flows: Sequence[Flow]) -> list[Figures]:
+    """The figures of a task in this step, which counts from 1."""
+    functions = []
+    by_name: dict[str, Figures] = {}
+    for position, name, rows_in, rows_out, calls, reused in flows:
+        figures = {"name": name, "step": step, "position": position}
+        figures.update(rows_in=rows_in, rows_out=rows_out, calls=calls, reused=reused)
+        functions.append(figures)
+        by_name.setdefault(name, figures)
+
+    for name, seconds_by_line in profile.by_function().items():
+        if name not in by_name:
+            by_name[name] = {"name": name, "step": 0 if name in profile.LABELS else step}
+            functions.append(by_name[name])
+        add_times(by_name[name], seconds_by_line)
+
+    for name, kinds in incidents_by_function().items():
+        if name in by_name:
+            add_incidents(by_name[name], kinds)
+    return functions
+
+
+def incidents_by_function() -> dict[str, dict[str, tuple[int, str]]]:
+    functions: dict[str, dict[str, tuple[int, str]]] = defaultdict(dict)
+    with LOCK:
+        for (name, kind), incident in incidents.items():
+            functions[name][kind] = incident
+    return functions
+
+
+def add_times(figures: Figures, seconds_by_line: Mapping[str, float]) -> None:
+    figures["busy_ms"] = round(1000 * sum(seconds_by_line.values()))
+    lines = [
+        {"name": line, "amount": round(1000 * seconds)}
+        for line, seconds in seconds_by_line.items()
+        if line
+    ]
+    figures["lines"] = largest(lines)
+
+
+def add_incidents(figures: Figures, kinds: dict[str, tuple[int, str]]) -> None:
+    retried, _ = kinds.pop(RETRIED, (0, ""))
+    figures["retried"] = retried
+    figures["calls"] = figures.get("calls", 0) + retried
+    figures["failed"] = sum(count for count, _ in kinds.values())
+
+    errors = [
+        {"name": kind, "amount": count, "example": example}
+        for kind, (count, example) in kinds.items()
+    ]
+    figures["errors"] = largest(errors)
+
+
+def largest(details: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    details.sort(key=lambda detail: detail["amount"], reverse=True)
+    return details[:MAX_DETAILS]
