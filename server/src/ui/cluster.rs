@@ -121,10 +121,13 @@ pub(crate) fn workers(workers: &[api::Worker], pools: &[api::Pool], visitor: &Vi
                             th { "Worker" }
                             th { "State" }
                             th { "Slots" }
+                            th { "Job" }
+                            th { "Processor" }
+                            th { "Memory" }
+                            th.number { "Free scratch" }
                             th.number { "Done" }
                             th.number { "Failed" }
-                            th { "Apps" }
-                            th { "Address" }
+                            th { "Capabilities" }
                             th {}
                         }
                     }
@@ -152,18 +155,30 @@ fn worker_row(worker: &api::Worker, pools: &[api::Pool], visitor: &Visitor) -> M
     let drain_question = format!("Drain {}? It finishes its tasks, and gets no new ones.", worker.name);
     html! {
         tr {
-            td { (worker.name) }
+            td {
+                (worker.name)
+                small { (worker.address) }
+            }
             td {
                 span class=(format!("badge {}", worker.state.replace(' ', "-"))) { (worker.state) }
             }
             td {
                 progress max=(worker.slots) value=(worker.busy_slots) aria-label="busy" {}
-                " " (worker.busy_slots) " of " (worker.slots)
+                small { (worker.busy_slots) " of " (worker.slots) }
             }
+            td {
+                @for job in &worker.jobs {
+                    a href=(format!("/ui/jobs/{job}")) { "#" (super::jobs::short_id(job)) }
+                    " "
+                }
+            }
+            (load(worker.load))
             td.number { (grouped(worker.tasks_done)) }
             td.number { (grouped(worker.tasks_failed)) }
-            td.apps { (worker.apps.join(", ")) }
-            td { (worker.address) }
+            td.apps {
+                (worker.capabilities.join(", "))
+                small { "Apps: " (worker.apps.join(", ")) }
+            }
             td.buttons {
                 @if worker.state != "draining" && visitor.may("workers.drain") {
                     (confirmed_button(&url("drain"), "Drain", &drain_question))
@@ -173,6 +188,23 @@ fn worker_row(worker: &api::Worker, pools: &[api::Pool], visitor: &Visitor) -> M
                 }
             }
         }
+    }
+}
+
+/// The cells for processor, memory and scratch.
+fn load(load: Option<api::WorkerLoad>) -> Markup {
+    let Some(load) = load else { return html! { td colspan="3" {} } };
+    let busy_cores = f64::from(load.busy_millicores) / 1e3;
+    html! {
+        td {
+            progress max=(load.cores) value=(busy_cores) aria-label="processor" {}
+            small { (format!("{busy_cores:.1}")) " of " (counted(load.cores.into(), "core")) }
+        }
+        td {
+            progress max=(load.memory_bytes) value=(load.used_memory_bytes) aria-label="memory" {}
+            small { (size(load.used_memory_bytes)) " of " (size(load.memory_bytes)) }
+        }
+        td.number { (load.free_scratch_bytes.map(size).unwrap_or_default()) }
     }
 }
 

@@ -1,10 +1,12 @@
 //! The list of jobs, newest first, and the display names of jobs that all pages use.
 
+use gristmill_cluster::node::SESSIONS;
 use gristmill_engine::sizes::grouped;
 use gristmill_proto::v1 as api;
 use maud::{Markup, html};
 
 use super::{Sections, data, duration, encoded, time};
+pub(crate) use crate::trace::names::name;
 use crate::trace::report::{app, state};
 
 /// The state filters above the list, as (value of [`JobFilter::state`], label).
@@ -21,7 +23,7 @@ pub(crate) struct JobFilter {
     pub(crate) state: String,
     /// Name of a user. Empty for all users.
     pub(crate) user: String,
-    /// A job's id, or a part of its app, inputs or output. Empty for all jobs.
+    /// A job's id, or a part of its name, app, inputs or output. Empty for all jobs.
     pub(crate) search: String,
     /// Token of this page of the list, as returned with the previous page. Empty for the first page.
     pub(crate) page: String,
@@ -57,35 +59,13 @@ impl JobFilter {
             .as_ref()
             .is_some_and(|spec| contains_search(&spec.output) || spec.inputs.iter().any(contains_search));
         let is_id = job.id == search || short_id(&job.id) == search.trim_start_matches('#');
-        is_id || in_spec || contains_search(&name(job))
+        is_id || in_spec || contains_search(&name(job)) || contains_search(&app(job))
     }
 }
 
 /// The number after the dash of a job's id. It is unique in the cluster.
 pub(crate) fn short_id(id: &str) -> &str {
     id.rsplit_once('-').map_or(id, |(_, number)| number)
-}
-
-/// A job's app, with the name of the user's file if the app runs one, as in "python index.py".
-pub(crate) fn name(job: &api::JobStatus) -> String {
-    match user_file(job) {
-        Some(file) => format!("{} {file}", app(job)),
-        None => app(job),
-    }
-}
-
-/// The name of the Python or WebAssembly file that a job runs, if it runs one.
-fn user_file(job: &api::JobStatus) -> Option<&str> {
-    let app = job.spec.as_ref()?.app.as_ref()?;
-    let runs_file = app.pushed.is_empty() && matches!(app.name.as_str(), "python" | "wasm");
-    if !runs_file {
-        return None;
-    }
-
-    let path = app.arguments.last()?;
-    let file = path.rsplit('/').next()?;
-    let is_code = file.ends_with(".py") || file.ends_with(".wasm");
-    if is_code { Some(file) } else { None }
 }
 
 /// A job's state, as a coloured label.
@@ -96,11 +76,27 @@ pub(super) fn badge(job: &api::JobStatus) -> Markup {
     }
 }
 
+/// Whether this name lies in the folder where a Python program keeps its lists, caches and results.
+pub(super) fn is_temporary(name: &str) -> bool {
+    name.starts_with(SESSIONS) || name.contains(&format!("/{SESSIONS}"))
+}
+
+/// Renders an input or an output.
+pub(super) fn path(name: &str) -> Markup {
+    html! {
+        @if is_temporary(name) {
+            span.id title=(name) { "held for Python" }
+        } @else {
+            span.cut title=(name) { (name) }
+        }
+    }
+}
+
 /// Renders a job's first input, followed by "and N more" if it has others.
 pub(super) fn inputs(spec: &api::JobSpec) -> Markup {
     html! {
         @if let Some((first, rest)) = spec.inputs.split_first() {
-            span.cut title=(first) { (first) }
+            (path(first))
             @if !rest.is_empty() {
                 span.id { " and " (grouped(rest.len() as u64)) " more" }
             }
@@ -111,11 +107,16 @@ pub(super) fn inputs(spec: &api::JobSpec) -> Markup {
 /// Progress of the whole job, in percent. Map and reduce count for 50 % each. In a job with steps, all steps count
 /// equally.
 fn percent(job: &api::JobStatus) -> u32 {
-    if !job.steps.is_empty() {
-        let done = job.steps.iter().filter(|step| step.done).count();
-        return (100 * done / job.steps.len()) as u32;
+    if job.steps.is_empty() {
+        return percent_of_tasks(job);
     }
 
+    let done = job.steps.iter().filter(|step| step.done).count() as u32;
+    let of_current = percent_of_tasks(job) % 100;
+    ((100 * done + of_current) / job.steps.len() as u32).min(100)
+}
+
+fn percent_of_tasks(job: &api::JobStatus) -> u32 {
     let mut total_ppm = 0;
     let mut stages = 0;
     for counts in [&job.maps, &job.reduces] {
@@ -193,7 +194,7 @@ fn filter(wanted: &JobFilter) -> Markup {
             }
             input type="hidden" name="state" value=(wanted.state);
             input type="search" name="search" value=(wanted.search) size="24" maxlength="256"
-                placeholder="App, input, output or id" aria-label="App, input, output or id";
+                placeholder="Name, input, output or id" aria-label="Name, input, output or id";
             input type="text" name="user" value=(wanted.user) size="10" maxlength="64" placeholder="User"
                 aria-label="User";
             button { "Search" }
@@ -211,7 +212,7 @@ fn row(job: &api::JobStatus, now_ms: u64) -> Markup {
     html! {
         tr {
             td {
-                a.job.cut href=(format!("/ui/jobs/{}", job.id)) title=(job.id) {
+                a.job.cut href=(format!("/ui/jobs/{}", job.id)) title=(format!("{} ({})", name(job), job.id)) {
                     span.id { "#" (short_id(&job.id)) }
                     " " (name(job))
                 }
@@ -229,10 +230,10 @@ fn row(job: &api::JobStatus, now_ms: u64) -> Markup {
                 }
             }
             td {
-                @if has_result {
+                @if has_result && !is_temporary(output) {
                     a.cut href=(data::address(&format!("{output}/"))) title=(output) { (output) }
                 } @else {
-                    span.cut title=(output) { (output) }
+                    (path(output))
                 }
             }
             td.number {

@@ -12,6 +12,7 @@ pub(crate) mod data;
 pub mod job;
 pub(crate) mod jobs;
 pub(crate) mod submit;
+pub(crate) mod table;
 #[cfg(test)]
 mod tests;
 

@@ -46,7 +46,7 @@ fn names_from_users_are_escaped() {
     let trace = Trace::of(&[failed, lost]);
     let preview = job::Preview::Lines(hostile());
     let view = job::View {
-        profile: None,
+        exception: None,
         job: &job,
         trace: &trace,
         now_ms: 90,
@@ -99,7 +99,7 @@ fn only_permitted_actions_are_offered() {
     let job = api::JobStatus { principal: "bob".into(), state: api::JobState::Mapping.into(), ..Default::default() };
     let shown = |visitor: &Visitor| {
         let view = job::View {
-            profile: None,
+            exception: None,
             job: &job,
             trace: &Trace::default(),
             now_ms: 9,

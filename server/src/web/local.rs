@@ -49,7 +49,7 @@ impl<J: Job> Local<J> {
         let job = &status;
         let trace = &self.trace;
         let now_ms = now_ms();
-        let view = job::View { job, trace, now_ms, visitor: None, preview: None, profile: None, command };
+        let view = job::View { job, trace, now_ms, visitor: None, preview: None, exception: None, command };
         let tasks = job::tasks(job, trace, known_workers, now_ms, changed.into_iter());
         let is_final = status.state() >= api::JobState::Completed;
         Snapshot { sections: job::sections(&view), tasks: Some(tasks), is_final }

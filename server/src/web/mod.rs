@@ -14,6 +14,7 @@ pub mod local;
 mod pages;
 mod session;
 mod submit;
+mod table;
 #[cfg(test)]
 mod tests;
 

@@ -12,7 +12,6 @@ use gristmill_engine::row::OutputFormat;
 use gristmill_engine::steps::conversion_of;
 use gristmill_proto::v1 as api;
 use serde::Deserialize;
-use tokio_stream::StreamExt as _;
 use tonic::{Code, Status};
 
 use super::live::{Snapshot, Subject, event_stream};
@@ -20,7 +19,7 @@ use super::session::Visit;
 use super::{as_file, document, download, forwarded, query, redirect, submit};
 use crate::dates::now_ms;
 use crate::trace::Trace;
-use crate::ui::job::{Preview, Profile, attempts};
+use crate::ui::job::{Exception, Preview, attempts};
 use crate::ui::jobs::{JobFilter, short_id};
 use crate::ui::submit::Form;
 use crate::ui::{Page, access, cluster, data, encoded, job, jobs};
@@ -41,8 +40,8 @@ const MAX_RESULT_LINES: usize = 10;
 const MAX_RESULT_BYTES: usize = 16 << 10;
 /// Maximum number of parts that are read for the preview of a result.
 const PREVIEW_PARTS: u32 = 8;
-/// How long a job's page waits for the logs that contain its profile.
-const PROFILE_WITHIN: Duration = Duration::from_secs(5);
+/// How long the page of a failed job waits for the logs that contain its exception.
+const LOGS_WITHIN: Duration = Duration::from_secs(5);
 /// Maximum expected delay of an event, in milliseconds. Each request for new events starts this long before the newest
 /// known event, so that late events are not missed.
 const OVERLAP_MS: u64 = 5_000;
@@ -250,13 +249,13 @@ impl Subject for OneJob {
             let changed = self.fetch_events().await?;
             let preview =
                 if status.state() == api::JobState::Completed { preview(&self.visit, &status).await } else { None };
-            let profile = if is_final { profile(&self.visit, &status).await } else { None };
+            let exception = exception(&self.visit, &status).await;
             let visitor = Some(&self.visit.visitor);
             let now_ms = now_ms();
             let job = &status;
             let trace = &self.trace;
             let preview = preview.as_ref();
-            let view = job::View { job, trace, now_ms, visitor, preview, profile: profile.as_ref(), command: None };
+            let view = job::View { job, trace, now_ms, visitor, preview, exception: exception.as_ref(), command: None };
             let known_workers = std::mem::replace(&mut self.workers, self.trace.workers().len());
             let tasks = job::tasks(&status, &self.trace, known_workers, now_ms, changed.into_iter());
             Ok(Snapshot { sections: job::sections(&view), tasks: Some(tasks), is_final })
@@ -268,24 +267,20 @@ impl Subject for OneJob {
     }
 }
 
-/// Reads the time spent in each of a Dataset's functions from the job's logs. `None` for other jobs, or if reading the
-/// logs times out.
-async fn profile(visit: &Visit, job: &api::JobStatus) -> Option<Profile> {
-    let app = job.spec.as_ref()?.app.as_ref()?;
-    if !app.arguments.iter().any(|flag| flag.starts_with("--plan=")) {
-        return None;
-    }
-
+/// Finds the exception that has failed a job in its logs. `None` if no task has failed the job, or if the logs cannot be
+/// read in time.
+async fn exception(visit: &Visit, job: &api::JobStatus) -> Option<Exception> {
+    let error = job.error.as_ref().filter(|error| error.reason() == api::job_error::Reason::TaskFailed)?;
     let read = async {
         let request = visit.call.request(api::LogsRequest { job: job.id.clone(), ..Default::default() });
         let mut lines = visit.jobs().logs(request).await.ok()?.into_inner();
-        let mut profile = Profile::default();
+        let mut exception = Exception::default();
         while let Some(line) = lines.message().await.ok()? {
-            profile.add(&line);
+            exception.read(line, &error.message);
         }
-        Some(profile)
+        Some(exception)
     };
-    tokio::time::timeout(PROFILE_WITHIN, read).await.ok()?
+    tokio::time::timeout(LOGS_WITHIN, read).await.ok()?
 }
 
 /// The first lines of a result, or why the user cannot get it. `None` if the result is empty or is not text.
@@ -402,15 +397,16 @@ async fn users(visit: &Visit) -> Result<Response, Status> {
     Ok(document(&Page::fixed("Users", "/ui/users", sections), &visit.visitor))
 }
 
-/// A glob pattern for everything below a folder. Special characters in the folder's name are escaped.
+/// A glob pattern for everything below a folder.
 pub(super) fn all_below(folder: &str) -> String {
-    let is_special = |c: char| "*?[{".contains(c);
-    if !folder.contains(is_special) {
-        return folder.into();
-    }
+    let pattern = escaped(folder);
+    if pattern == folder { pattern } else { pattern + "**" }
+}
 
-    let escape = |c: char| if is_special(c) { format!("[{c}]") } else { c.into() };
-    folder.chars().map(escape).collect::<String>() + "**"
+/// A name with its special characters escaped, as a glob pattern.
+pub(super) fn escaped(name: &str) -> String {
+    let escape = |c: char| if "*?[{".contains(c) { format!("[{c}]") } else { c.into() };
+    name.chars().map(escape).collect()
 }
 
 async fn folder(visit: &Visit, below: &str) -> Result<Response, Status> {
@@ -428,20 +424,16 @@ async fn folder(visit: &Visit, below: &str) -> Result<Response, Status> {
     }
 
     let has_more = !page_token.is_empty();
-    let sections = data::sections(below, &files, has_more, &visit.visitor);
+    let mut sections = data::sections(below, &files, has_more, &visit.visitor);
+    if let Some(overview) = super::table::overview(visit, below).await {
+        sections.insert(1, ("table", crate::ui::table::overview(&overview)));
+    }
     Ok(document(&Page::fixed("Data", "/ui/data", sections), &visit.visitor))
 }
 
 async fn file(visit: &Visit, name: &str) -> Result<Response, Status> {
     // Request one byte more than is shown, to learn whether the file is longer.
-    let request = api::GetDataRequest { name: name.into(), offset: 0, length: MAX_PREVIEW_BYTES + 1 };
-    let request = visit.call.request(request);
-    let mut pieces = visit.data().get(request).await?.into_inner();
-    let mut bytes = Vec::new();
-    while let Some(piece) = pieces.next().await {
-        bytes.extend_from_slice(&piece?.content);
-    }
-
+    let mut bytes = super::table::read(visit, name, 0, MAX_PREVIEW_BYTES + 1).await?;
     let is_complete = bytes.len() as u64 <= MAX_PREVIEW_BYTES;
     bytes.truncate(MAX_PREVIEW_BYTES as usize);
     let sections = data::view(name, &String::from_utf8_lossy(&bytes), is_complete);

@@ -1,10 +1,12 @@
 //! Tests the web pages in a browser, which Debian's `chromium-driver` controls.
 //! The tests need Chromium and chromedriver, so they are ignored by default.
 //!
-//! `driver` controls the browser. `visits` follows a user through the pages, `guarded` sends forged requests and
+//! `driver` controls the browser. `visits` follows a user through the pages, `datasets` watches the jobs of a Python
+//! program, `guarded` sends forged requests and
 //! hostile names, `many` measures pages about many tasks and jobs, and `pictures` checks the layout and takes the
 //! screenshots in docs/screenshots. `html` needs no browser. `site` searches the manual.
 
+mod datasets;
 mod driver;
 mod guarded;
 mod html;

@@ -47,15 +47,43 @@ def reduce(word, pages):
     return ', '.join(f'{name} ({n})' for name, n in sorted(pages))
 "#;
 
-/// Fails for every line that does not end in a number.
-const PRICES: &str = "def map(key, line):
-    grain, price = line.split(',')
-    yield grain, float(price)
+/// Rates reviews with a stand-in for a service, which is slow and refuses some calls.
+const REVIEWS: &str = r#"import asyncio
+import random
+
+import gristmill as gm
 
 
-def reduce(grain, prices):
-    return max(prices)
-";
+def is_long(review):
+    return len(review["text"].split()) > 3
+
+
+async def sentiment(review):
+    await asyncio.sleep(random.uniform(0.05, 0.15))
+    if random.random() < 0.06:
+        raise ConnectionError("503 Service Unavailable")
+    gm.counter("tokens", "sent", len(review["text"].split()))
+    return round(random.random(), 2)
+
+
+gm.connect(at="ADDRESS", python="python3", detach=True)
+reviews = gm.read_json("admin/reviews").filter(is_long)
+rated = reviews.with_column("sentiment", sentiment, concurrency=24, retries=5)
+print(rated.write_parquet("admin/rated", partition_by="day", append=True, only_new=True).job)
+"#;
+
+/// Fails for a sale without units.
+const PRICES: &str = r#"import gristmill as gm
+
+
+def unit_price(sale):
+    return sale["total"] / sale["units"]
+
+
+gm.connect(at="ADDRESS", python="python3", detach=True)
+sales = gm.read_csv("sales/2026.csv", types="infer")
+print(sales.with_column("price", unit_price).write_csv("admin/prices").job)
+"#;
 
 /// Width and height of a window on a desktop, in pixels.
 const DESKTOP: (u32, u32) = (1280, 800);
@@ -75,6 +103,16 @@ fn books(folder: &Folder) {
     for page in 0..60 {
         let chapter = lines.iter().cycle().skip(page * 5).take(8 + page * 17 % 40 + 90 * usize::from(page == 19));
         folder.file(&format!("store/books/page-{page:02}.txt"), chapter.map(String::as_str).collect::<String>());
+    }
+}
+
+/// Creates a file of reviews for each of these days, from the lines of a book in examples/.
+fn reviews(folder: &Folder, days: std::ops::Range<usize>, per_day: usize) {
+    let book = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/books/the-mill.txt")).unwrap();
+    for day in days {
+        let line = |(n, text): (usize, &str)| format!("{}\n", json!({"id": day * 1000 + n, "day": day, "text": text}));
+        let lines: String = book.lines().cycle().take(per_day).enumerate().map(line).collect();
+        folder.file(&format!("store/admin/reviews/day-{day}.json"), lines);
     }
 }
 
@@ -114,6 +152,18 @@ const FAULTS: &str = "const root = document.documentElement;
       'a table does not show that it goes on': [...document.querySelectorAll('table')].some(isUnmarked),
     }).filter(([, found]) => found).map(([fault]) => fault)";
 
+/// The faults of the open page's layout, on a phone and on wider screens.
+pub(super) fn layout_faults(page: &Browser) -> Vec<String> {
+    let mut faults = Vec::new();
+    for width in [PHONE.0, DESKTOP.0, 1920] {
+        let metrics = json!({"width": width, "height": 800, "deviceScaleFactor": 1, "mobile": width < 600});
+        page.devtools("Emulation.setDeviceMetricsOverride", metrics);
+        let found = page.run(FAULTS, vec![width.into()]);
+        faults.extend(found.as_array().unwrap().iter().map(|fault| format!("{} at {width}: {fault}", page.path())));
+    }
+    faults
+}
+
 #[test]
 #[ignore = "needs Chromium and chromedriver"]
 fn pages_fit_on_phones_and_wide_screens() {
@@ -143,12 +193,7 @@ fn pages_fit_on_phones_and_wide_screens() {
         "/ui/users",
     ] {
         page.visit(path);
-        for width in [PHONE.0, DESKTOP.0, 1920] {
-            let metrics = json!({"width": width, "height": 800, "deviceScaleFactor": 1, "mobile": width < 600});
-            page.devtools("Emulation.setDeviceMetricsOverride", metrics);
-            let found = page.run(FAULTS, vec![width.into()]);
-            faults.extend(found.as_array().unwrap().iter().map(|fault| format!("{path} at {width}: {fault}")));
-        }
+        faults.extend(layout_faults(&page));
     }
     assert!(faults.is_empty(), "{faults:#?}");
     page.is_quiet(&[]);
@@ -172,11 +217,10 @@ fn pages_can_be_captured_in_screenshots() {
     }
     mill.out("submit wordcount books/ -o admin/words --reducers 4");
     mill.out("submit top books/ -o admin/top");
-    mill.folder.file("store/sales/2026.csv", "rye,3.20\noats,unknown\n");
-    mill.folder.file("prices.py", PRICES);
-    let failed = mill.out("submit python prices.py sales/2026.csv -o admin/prices --detach");
-    page.visit(&format!("/ui/jobs/{}", failed.trim()));
-    page.shows(".badge", "failed");
+    mill.folder.file("store/sales/2026.csv", "grain,total,units\nrye,32,10\noats,12,0\n");
+    let failed = mill.python("prices.py", PRICES);
+    page.visit(&format!("/ui/jobs/{failed}"));
+    page.shows("#traceback", "unit_price");
     drawn(&page, &into, "job-failed", DESKTOP, false);
     mill.out("submit sort sales/ -o admin/sorted");
     mill.out("submit grep flour books/ -o admin/flour");
@@ -187,19 +231,29 @@ fn pages_can_be_captured_in_screenshots() {
     let job = mill.out("submit python index.py books/ -o admin/index --reducers 6 --detach");
     let job = job.trim();
     page.visit(&format!("/ui/jobs/{job}"));
-    page.until("half of the map tasks", |page| {
+    page.shows(".badge", "completed");
+    drawn(&page, &into, "job", DESKTOP, true);
+
+    reviews(&mill.folder, 1..3, 100);
+    let first_night = mill.python("reviews.py", REVIEWS);
+    mill.out(&format!("job watch {first_night}"));
+    reviews(&mill.folder, 3..9, 900);
+    let second_night = mill.python("reviews.py", REVIEWS);
+    page.visit(&format!("/ui/jobs/{second_night}"));
+    page.until("two fifths of the reviews", |page| {
         let done = "return Number(document.querySelector('#bars [role=progressbar]').getAttribute('aria-valuenow'))";
-        page.run(done, Vec::new()).as_u64() >= Some(50)
+        page.run(done, Vec::new()).as_u64() >= Some(40)
     });
     drawn(&page, &into, "job-runs", DESKTOP, false);
+    drawn(&page, &into, "job-phone", PHONE, false);
     page.visit("/ui/");
     drawn(&page, &into, "jobs", LOW, false);
     page.visit("/ui/workers");
     drawn(&page, &into, "workers", LOW, false);
-    page.visit(&format!("/ui/jobs/{job}"));
-    page.shows(".badge", "completed");
-    drawn(&page, &into, "job", DESKTOP, true);
-    drawn(&page, &into, "job-phone", PHONE, false);
+
+    mill.out(&format!("job watch {second_night}"));
+    page.visit("/ui/data?below=admin%2Frated%2F");
+    drawn(&page, &into, "table", DESKTOP, false);
     page.visit("/ui/submit");
     drawn(&page, &into, "submit", DESKTOP, false);
     for (name, path) in [

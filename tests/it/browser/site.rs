@@ -7,7 +7,7 @@ use std::process::{Child, Stdio};
 use serde_json::json;
 
 use super::driver::Browser;
-use crate::program::{Folder, ended, program};
+use crate::program::{Folder, ended};
 use crate::tools;
 
 /// The dialog of the search is in a shadow tree, which selectors do not enter.
@@ -38,7 +38,7 @@ fn serve(folder: &Folder, python: &Path) -> (Server, String) {
 fn a_search_for_join_leads_to_the_reference() {
     let python = tools::python("site");
     let (folder, script) = (Folder::new(), concat!(env!("CARGO_MANIFEST_DIR"), "/docs/site/build.py"));
-    let built = ended(folder.command(&python).args(["-B", script, "site"]).arg(program()).output().unwrap());
+    let built = ended(folder.command(&python).args(["-B", script, "site"]).output().unwrap());
     assert_eq!(built.code, Some(0), "{}{}", built.out, built.err);
     let (_server, address) = serve(&folder, &python);
     let browser = Browser::at(&address);

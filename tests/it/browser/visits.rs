@@ -6,7 +6,8 @@ use serde_json::Value;
 use super::driver::Browser;
 use super::has_joined;
 use crate::cluster::nodes::{Node, secret, users};
-use crate::program::{Folder, until};
+use crate::program::{Folder, ended, program, until};
+use crate::tools;
 
 /// Counts words. A line `when NAME` waits until the folder `GATE` has a file of that name.
 const GATED: &str = "import os
@@ -38,6 +39,9 @@ def reduce(key, values):
     return sum(values)
 ";
 
+/// The value of the secret that the cluster provides for jobs.
+pub(super) const SHOP_KEY: &str = "a-made-up-key";
+
 /// A cluster on which commands run as the administrator.
 pub(super) struct Mill {
     pub(super) master: Node,
@@ -49,7 +53,8 @@ impl Mill {
     /// Starts a cluster whose users must log in, and whose workers run programs of jobs.
     pub(super) fn with_users(workers: &[&str]) -> Self {
         let folder = Folder::new();
-        let shared = secret(&folder);
+        let key = folder.file("keys/shop", SHOP_KEY);
+        let shared = format!("{} --secret SHOP_KEY,file={}", secret(&folder), key.display());
         let gate = folder.path().join("gate");
         std::fs::create_dir(&gate).unwrap();
         let master = Node::start(&folder, "master", "m", &(users(&folder) + &shared));
@@ -66,7 +71,7 @@ impl Mill {
     }
 
     /// Releases the maps of [`GATED`] that wait for this name.
-    fn open(&self, name: &str) {
+    pub(super) fn open(&self, name: &str) {
         self.folder.file(&format!("gate/{name}"), "");
     }
 
@@ -78,6 +83,20 @@ impl Mill {
             assert_eq!(entered.code, Some(0), "{entered:?}");
         }
         self.folder.out(&format!("{arguments} --at {at}"))
+    }
+
+    /// Runs a Python script as the administrator, after it has connected to the cluster. Returns what it prints.
+    pub(super) fn python(&self, name: &str, script: &str) -> String {
+        self.out("whoami");
+        let gate = self.folder.path().join("gate");
+        let script = script.replace("GATE", &gate.display().to_string()).replace("ADDRESS", &self.master.address);
+
+        let mut command = self.folder.command(tools::python("package"));
+        command.arg("-B").arg(self.folder.file(name, script)).env("GRISTMILL_PROGRAM", program());
+        command.env("PYTHONPATH", concat!(env!("CARGO_MANIFEST_DIR"), "/python"));
+        let done = ended(command.output().unwrap());
+        assert_eq!(done.code, Some(0), "{}", done.err);
+        done.out.trim().into()
     }
 }
 

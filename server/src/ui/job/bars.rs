@@ -52,7 +52,11 @@ fn tasks(name: &str, counts: &api::TaskCounts, is_running: bool) -> Markup {
             strong.failed { (counted(counts.failures.into(), "failed attempt")) }
         }
     };
-    bar(name, width_of(counts.done, counts.total), width_of(counts.running, counts.total), caption)
+
+    // Running tasks fill the bar as far as they have come.
+    let done = width_of(counts.done, counts.total);
+    let reached = u64::from(counts.progress_ppm) * WIDTH / 1_000_000;
+    bar(name, done, reached.saturating_sub(done), caption)
 }
 
 fn bar(name: &str, done: u64, running: u64, caption: Markup) -> Markup {
@@ -60,7 +64,7 @@ fn bar(name: &str, done: u64, running: u64, caption: Markup) -> Markup {
         div.bar {
             span.name { (name) }
             svg viewBox=(format!("0 0 {WIDTH} 10")) preserveAspectRatio="none" role="progressbar" aria-label=(name)
-                aria-valuemin="0" aria-valuemax="100" aria-valuenow=(percent_of(done)) {
+                aria-valuemin="0" aria-valuemax="100" aria-valuenow=(percent_of(done + running)) {
                 rect.done width=(done) height="10" {}
                 rect.running x=(done) width=(running) height="10" {}
             }

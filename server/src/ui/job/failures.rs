@@ -18,7 +18,7 @@ const MAX_CAUSES: usize = 10;
 /// Maximum number of attempts shown for each cause.
 const MAX_ATTEMPTS: usize = 8;
 /// Number of leading characters of an attempt's message to look for in the job's error, which may truncate the message.
-const QUOTED_CHARS: usize = 500;
+pub(super) const QUOTED_CHARS: usize = 500;
 
 /// The message of a failed attempt, split into its parts.
 #[derive(Debug, PartialEq, Eq)]
@@ -145,6 +145,9 @@ pub(super) fn sections(view: &View<'_>) -> (Markup, Markup) {
                         }
                     }
                 }
+                @if let Some(exception) = view.exception {
+                    (exception.markup(may_read_input(view)))
+                }
             }
         }
     });
@@ -158,6 +161,10 @@ pub(super) fn sections(view: &View<'_>) -> (Markup, Markup) {
         }
     };
     (trouble, others(view, &causes))
+}
+
+fn may_read_input(view: &View<'_>) -> bool {
+    view.visitor.is_some_and(|visitor| visitor.name == view.job.principal || visitor.may("data.read.any"))
 }
 
 fn others(view: &View<'_>, causes: &[Cause<'_>]) -> Markup {

@@ -5,6 +5,7 @@ use maud::{Markup, html};
 use crate::trace::report::{HeavyKey, Report, SlowAttempt, Spread, StageReport};
 use crate::ui::{duration, size};
 use gristmill_engine::sizes::{grouped, signed};
+use gristmill_engine::stats::counters::is_internal;
 
 type Measure = (&'static str, Option<Spread>, fn(u64) -> String);
 
@@ -35,7 +36,7 @@ pub(super) fn figures(report: &Report) -> Markup {
             @if !report.workers.is_empty() {
                 (workers(report))
             }
-            @if !report.counters.is_empty() {
+            @if !report.counters.keys().all(|name| is_internal(name)) {
                 (counters(report))
             }
         }
@@ -190,7 +191,7 @@ fn counters(report: &Report) -> Markup {
                         }
                     }
                     tbody {
-                        @for (name, total) in &report.counters {
+                        @for (name, total) in report.counters.iter().filter(|(name, _)| !is_internal(name)) {
                             tr {
                                 td { (name) }
                                 td.number { (signed(total.cast_signed())) }

@@ -106,6 +106,10 @@ fn spec_words(spec: &api::JobSpec) -> Vec<String> {
         flag("--require", word.clone());
     }
 
+    for name in &spec.secrets {
+        flag("--secret", name.clone());
+    }
+
     for api::StepNeeds { step, requires, .. } in &spec.step_needs {
         for word in requires {
             flag("--step-require", format!("{step}={word}"));

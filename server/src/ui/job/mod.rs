@@ -5,10 +5,11 @@
 pub(crate) mod attempts;
 mod bars;
 mod curves;
+mod exception;
 mod failures;
 mod figures;
+mod functions;
 pub mod history;
-mod profile;
 mod result;
 mod steps;
 #[cfg(test)]
@@ -23,11 +24,12 @@ use sha2::{Digest as _, Sha256};
 
 use super::jobs::{self, short_id};
 use super::{Sections, Visitor, assets, button, confirmed_button, duration, encoded, size, time};
-use crate::trace::remaining::{range_text as range, remaining};
+use crate::trace::names::Caption;
+use crate::trace::remaining::remaining_text;
 use crate::trace::report::Report;
 use crate::trace::{Attempt, Trace};
+pub(crate) use exception::Exception;
 use history::command;
-pub(crate) use profile::Profile;
 pub(crate) use result::Preview;
 
 /// The tabs of a job's page: URL suffix and label.
@@ -47,8 +49,8 @@ pub(crate) struct View<'v> {
     pub(crate) visitor: Option<&'v Visitor>,
     /// The beginning of the result. `None` if it was not read, or is not text.
     pub(crate) preview: Option<&'v Preview>,
-    /// Time spent in each of a Dataset's functions. `None` if the profile was not read.
-    pub(crate) profile: Option<&'v Profile>,
+    /// The exception that has failed the job. `None` if there is none, or the logs were not read.
+    pub(crate) exception: Option<&'v Exception>,
     /// The command line that started a local job. `None` for a job that was submitted to a cluster.
     pub(crate) command: Option<&'v str>,
 }
@@ -68,9 +70,13 @@ impl View<'_> {
 pub(crate) fn sections(view: &View<'_>) -> Sections {
     let (trouble, failures) = failures::sections(view);
     let command = view.command.map_or_else(|| command(view.job), String::from);
+    let caption = Caption::of(view.job);
     let command = html! {
-        h2 { "Command" }
-        pre.command.card tabindex="0" { code { (command) } }
+        // Only its script can submit the job of a Dataset.
+        @if caption.is_none() {
+            h2 { "Command" }
+            pre.command.card tabindex="0" { code { (command) } }
+        }
     };
 
     // On a cluster, the tasks of a job with steps are on the pages of its passes.
@@ -81,9 +87,9 @@ pub(crate) fn sections(view: &View<'_>) -> Sections {
         ("result", result::result(view)),
         ("trouble", trouble),
         ("facts", facts(view)),
-        ("steps", steps::steps(view.job)),
-        ("profile", view.profile.map(profile::profile).unwrap_or_default()),
         ("bars", bars::bars(view.job)),
+        ("functions", functions::functions(view.job)),
+        ("steps", steps::steps(view.job, &caption.unwrap_or_default())),
         ("tasks", tasks),
         ("rates", curves::curves(view)),
         ("failures", failures),
@@ -140,7 +146,7 @@ fn facts(view: &View<'_>) -> Markup {
     let default_spec = api::JobSpec::default();
     let spec = job.spec.as_ref().unwrap_or(&default_spec);
     let ended_ms = if view.has_ended() { job.ended_ms } else { view.now_ms };
-    let time_left = remaining(job, view.trace, view.now_ms).map(range);
+    let time_left = remaining_text(job, view.trace, view.now_ms);
     let elapsed_label = if view.has_ended() { "Took" } else { "Elapsed" };
     let elapsed_ms = ended_ms.saturating_sub(job.submitted_ms);
     let submitted = html! {
@@ -167,7 +173,7 @@ fn facts(view: &View<'_>) -> Markup {
                 (fact("Input size", size(job.input_bytes)))
             }
             @if job.state() != api::JobState::Completed {
-                (fact("Output", &spec.output))
+                (fact("Output", jobs::path(&spec.output)))
             }
             (fact("Submitted", submitted))
             @if let Some(pass) = &job.pass {
@@ -177,6 +183,9 @@ fn facts(view: &View<'_>) -> Markup {
             (fact("Pass of", link(view, &job.parent)))
             (fact("Retry of", link(view, &job.retry_of)))
             (fact("Next job", link(view, &job.next)))
+            (fact("Needs", spec.requires.join(", ")))
+            (fact("Secrets", spec.secrets.join(", ")))
+            (fact("Checkpoint", &spec.checkpoint))
             (fact("Labels", labels))
             (fact("Id", &job.id))
         }
@@ -296,7 +305,7 @@ pub(crate) fn tasks(
 /// Renders the page as one self-contained file, for mailing or archiving. The file makes no network requests.
 pub fn standalone_page(job: &api::JobStatus, trace: &Trace) -> String {
     let now_ms = if job.ended_ms > 0 { job.ended_ms } else { trace.latest_ms() };
-    let view = View { job, trace, now_ms, visitor: None, preview: None, profile: None, command: None };
+    let view = View { job, trace, now_ms, visitor: None, preview: None, exception: None, command: None };
 
     // Escape `<`, so that the data cannot end the script element.
     let known_workers = 0;

@@ -5,6 +5,7 @@ use gristmill_proto::v1 as api;
 use maud::{Markup, html};
 
 use super::View;
+use crate::ui::jobs::is_temporary;
 use crate::ui::{data, size};
 
 /// The outcome of reading the beginning of a result.
@@ -23,13 +24,13 @@ pub(super) fn result(view: &View<'_>) -> Markup {
     }
 
     let output = job.spec.as_ref().map_or("", |spec| &spec.output);
-    let offers_files = view.has_links() && !matches!(view.preview, Some(Preview::Refused(_)));
+    let offers_files = view.has_links() && !is_temporary(output) && !matches!(view.preview, Some(Preview::Refused(_)));
     html! {
         div.title {
             h2 { "Result" }
             p #written {
                 (counted(job.output_records, "record")) ", " (size(job.output_bytes))
-                @if !output.is_empty() {
+                @if !output.is_empty() && !is_temporary(output) {
                     ", in "
                     strong { (output) }
                 }
@@ -48,7 +49,7 @@ pub(super) fn result(view: &View<'_>) -> Markup {
                 }
             }
         }
-        @match view.preview {
+        @match view.preview.filter(|_| !is_temporary(output)) {
             Some(Preview::Lines(lines)) => {
                 pre.preview tabindex="0" aria-label="First lines" { (lines) }
             }

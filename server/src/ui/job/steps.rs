@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use gristmill_proto::v1 as api;
 use maud::{Markup, html};
 
+use crate::trace::names::Caption;
 use crate::trace::report::step_result;
 use crate::ui::{duration, size};
 
@@ -79,7 +80,7 @@ fn state(job: &api::JobStatus, step: &api::StepStatus) -> &'static str {
     }
 }
 
-pub(super) fn steps(job: &api::JobStatus) -> Markup {
+pub(super) fn steps(job: &api::JobStatus, caption: &Caption) -> Markup {
     html! {
         @if !job.steps.is_empty() {
             h2 { "Steps" }
@@ -96,7 +97,7 @@ pub(super) fn steps(job: &api::JobStatus) -> Markup {
                         }
                     }
                     tbody {
-                        @for step in &job.steps {
+                        @for (index, step) in job.steps.iter().enumerate() {
                             @let state = state(job, step);
                             tr {
                                 th scope="row" { (step.name) }
@@ -104,7 +105,7 @@ pub(super) fn steps(job: &api::JobStatus) -> Markup {
                                     span class=(format!("badge {state}")) { (state) }
                                 }
                                 td.text {
-                                    (step.description)
+                                    (caption.steps.get(index).unwrap_or(&step.description))
                                     @if !step.note.is_empty() {
                                         small { (step.note) }
                                     }
@@ -216,6 +217,6 @@ mod tests {
         assert_eq!(edges, [(0, 1, Some(7)), (1, 3, Some(9)), (2, 3, None), (3, 4, None), (0, 4, Some(7))]);
         let job = api::JobStatus { state: api::JobState::Failed.into(), steps: all, ..Default::default() };
         assert_eq!(Vec::from_iter(job.steps.iter().map(|step| state(&job, step))), ["done", "failed", "skipped"]);
-        assert_eq!(steps(&job).0.matches(&format!(">{}</text>", size(7))).count(), 2);
+        assert_eq!(steps(&job, &Caption::default()).0.matches(&format!(">{}</text>", size(7))).count(), 2);
     }
 }

@@ -1,0 +1,112 @@
+//! The functions of a Dataset: their rows, calls and errors, and where the time has gone.
+
+use gristmill_cluster::control::figures;
+use gristmill_engine::sizes::grouped;
+use gristmill_engine::stats::functions::Function;
+use gristmill_proto::v1 as api;
+use maud::{Markup, html};
+
+use crate::ui::duration;
+
+pub(super) fn functions(job: &api::JobStatus) -> Markup {
+    let figures = figures::summed(&job.functions);
+    let functions = figures.functions();
+    let total_ms = functions.iter().map(|function| function.busy_ms).fold(0, u64::saturating_add);
+    html! {
+        @if !functions.is_empty() {
+            h2 { "Functions" }
+            @for function in functions {
+                @if let Some(error) = function.commonest_error() {
+                    p.notice { strong { (function.name) } ": " (error) }
+                }
+            }
+            div.scrolls {
+                table {
+                    thead {
+                        tr {
+                            th { "Function" }
+                            th.number { "Time" }
+                            @for name in ["Rows in", "Rows out", "Rate", "Calls", "Reused", "Retried", "Failed"] {
+                                th.number { (name) }
+                            }
+                        }
+                    }
+                    tbody {
+                        @for function in functions {
+                            (row(function, total_ms))
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn row(function: &Function, total_ms: u64) -> Markup {
+    let (name, place) = match function.name.split_once(" (") {
+        Some((name, place)) => (name, place.trim_end_matches(')')),
+        None => (function.name.as_str(), ""),
+    };
+    let slowest_line = function.lines.first().map(|line| line.name.as_str()).filter(|line| *line != place);
+    let percent = 100.0 * function.busy_ms as f64 / total_ms.max(1) as f64;
+    html! {
+        tr {
+            @if function.step == 0 {
+                td.id { (name) }
+            } @else {
+                th scope="row" {
+                    (name)
+                    small { (place) }
+                    @if let Some(line) = slowest_line {
+                        small { "mostly at " (line) }
+                    }
+                }
+            }
+            td.number {
+                (format!("{percent:.0} %"))
+                small { (duration(function.busy_ms)) }
+            }
+            @if function.has_counts() {
+                td.number { (grouped(function.rows_in)) }
+                td.number { (grouped(function.rows_out)) }
+                td.number { (function.rate()) }
+                td.number { (grouped(function.calls)) }
+                td.number { (grouped(function.reused)) }
+                td.number { (grouped(function.retried)) }
+                td.number {
+                    @if function.failed > 0 {
+                        strong.failed { (grouped(function.failed)) }
+                    } @else {
+                        "0"
+                    }
+                }
+            } @else {
+                td colspan="7" {}
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_and_errors_stay_text() {
+        let error = api::FigureDetail { example: "<b>429".into(), amount: 1, ..Default::default() };
+        let function = api::FunctionFigures {
+            name: "<lambda> (<i>.py, line 3)".into(),
+            step: 1,
+            position: 1,
+            calls: 3,
+            failed: 1,
+            errors: vec![error],
+            ..Default::default()
+        };
+
+        let page = functions(&api::JobStatus { functions: vec![function], ..Default::default() }).0;
+        for text in ["&lt;lambda&gt;<small>&lt;i&gt;.py, line 3</small>", "1 of 3 calls failed: &lt;b&gt;429"] {
+            assert!(page.contains(text), "{page}");
+        }
+    }
+}
