@@ -169,6 +169,17 @@ def test_a_task_outlives_the_classes_of_its_helpers(cluster: Cluster, capfd: pyt
     assert made == [(n, workers[0]) for n in range(1500)] and "one by one" in capfd.readouterr().err
 
 
+def test_a_job_whose_pool_has_gone_says_what_it_needs(cluster: Cluster) -> None:
+    second = cluster.add("second", "--capability=pool:gpu")
+    with cluster.connect(detach=True):
+        job = gm.from_list([600]).map(time.sleep, pool="gpu").write_text("out").job
+    second.terminate()
+
+    notice = "the job needs a worker with pool:gpu, and there is none"
+    wait_until(lambda: notice in succeeds("job", "show", job, f"--at={cluster.at}"))
+    assert notice in succeeds("jobs", f"--at={cluster.at}", "-o", "json")
+
+
 def test_a_function_runs_on_the_workers_that_it_requires(cluster: Cluster) -> None:
     cluster.add("second", "--capability=gpu", "--capability=reserved")
     cluster.add("third", "--capability=pool:large", "--capability=reserved")

@@ -128,6 +128,7 @@ impl<'s> Steps<'s> {
         if let Some(pass) = passes.ended.as_ref().filter(|pass| pass.state() == JobState::Completed) {
             progress.bad_records = progress.bad_records.saturating_add(pass.bad_records);
             progress.add_time(&self.graph, pass.ended_ms.saturating_sub(pass.submitted_ms));
+            progress.note_job(&self.graph, &pass.id);
             progress.functions.add(&figures::summed(&pass.functions));
             if !pass.heaviest.is_empty() {
                 progress.heaviest = pass.heaviest.iter().map(|key| (key.key.to_vec(), key.values, key.part)).collect();
@@ -224,6 +225,7 @@ pub fn statuses(graph: &Graph, progress: &Progress) -> Vec<StepStatus> {
         bytes: progress.steps.get(index).map_or(0, |report| report.bytes),
         duration_ms: progress.step_ms.get(&index).copied().unwrap_or(0),
         note: progress.notes.get(&index).cloned().unwrap_or_default(),
+        job: progress.step_jobs.get(&index).cloned().unwrap_or_default(),
     };
     graph.steps.iter().enumerate().map(status).collect()
 }
@@ -314,7 +316,7 @@ impl Job {
         if self.passes.is_none() {
             return status;
         }
-        let Ok((steps, passes, progress)) = self.steps() else { return status };
+        let Ok((steps, passes, mut progress)) = self.steps() else { return status };
 
         let latest = running.or_else(|| passes.ended.clone()).unwrap_or_default();
         for (name, value) in &progress.counters {
@@ -323,6 +325,7 @@ impl Job {
 
         let mut functions = progress.functions.clone();
         if latest.state() != JobState::Completed {
+            progress.note_job(&steps.graph, &latest.id);
             functions.add(&figures::summed(&latest.functions));
             for (name, value) in latest.all_counters() {
                 status.count(&name, value);

@@ -3952,6 +3952,9 @@ pub struct StepStatus {
     /// Time that its finished passes have taken, in milliseconds.
     #[prost(uint64, tag = "9")]
     pub duration_ms: u64,
+    /// Id of the job of its latest pass. Empty before its first pass, and if the job runs on one machine.
+    #[prost(string, tag = "10")]
+    pub job: ::prost::alloc::string::String,
 }
 /// An input of a job or a step, as a step reads it.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -1,7 +1,7 @@
 //! The list of jobs, newest first, and the display names of jobs that all pages use.
 
 use gristmill_cluster::node::SESSIONS;
-use gristmill_engine::sizes::grouped;
+use gristmill_engine::sizes::{counted, grouped};
 use gristmill_proto::v1 as api;
 use maud::{Markup, html};
 
@@ -202,6 +202,18 @@ fn filter(wanted: &JobFilter) -> Markup {
     }
 }
 
+/// A hint that a running job needs attention. Its own page has the details.
+fn trouble(job: &api::JobStatus) -> Markup {
+    let failed_calls = job.functions.iter().map(|function| function.failed).fold(0, u64::saturating_add);
+    html! {
+        @if let Some(notice) = job.notices.first() {
+            small.warning title=(notice) { "waiting" }
+        } @else if failed_calls > 0 {
+            small.warning { (counted(failed_calls, "failed call")) }
+        }
+    }
+}
+
 fn row(job: &api::JobStatus, now_ms: u64) -> Markup {
     let ended = if job.ended_ms > 0 { job.ended_ms } else { now_ms };
     let output = job.spec.as_ref().map_or("", |spec| &spec.output);
@@ -222,6 +234,7 @@ fn row(job: &api::JobStatus, now_ms: u64) -> Markup {
                 @if job.ended_ms == 0 {
                     " "
                     progress max="100" value=(percent(job)) aria-label="done" { (percent(job)) " %" }
+                    (trouble(job))
                 }
             }
             td {

@@ -75,7 +75,7 @@ fn names_from_users_are_escaped() {
         ("log", data::log(&job, HOSTILE, &[line], 3, &visitor)),
         ("workers", cluster::workers(&[worker], &[pool], &visitor)),
         ("cluster", cluster::cluster(&api::ClusterStatus { masters: vec![master], ..Default::default() })),
-        ("tasks", job::attempts::tasks(&job, &trace, HOSTILE, &visitor)),
+        ("tasks", job::attempts::tasks(&job, &trace, HOSTILE, trace.latest_ms(), &visitor)),
         ("segments", job::attempts::segments(&job, &trace, &visitor)),
         ("users", access::users(&[user], &[role], &visitor)),
         ("password", access::new_password(HOSTILE, HOSTILE)),

@@ -103,7 +103,9 @@ pub(super) async fn get(visit: Visit, parts: &[&str], request: Request) -> Resul
 
             let trace = &history.trace;
             match *page {
-                "tasks" => fixed(&job::title(&status), "/ui/", attempts::tasks(&status, trace, &params.by, &visitor)),
+                "tasks" => {
+                    fixed(&job::title(&status), "/ui/", attempts::tasks(&status, trace, &params.by, now_ms(), &visitor))
+                }
                 "segments" => fixed(&job::title(&status), "/ui/", attempts::segments(&status, trace, &visitor)),
                 _ => {
                     let report = Html(job::standalone_page(&status, trace));

@@ -64,6 +64,7 @@ fn the_pages_show_a_running_and_a_failed_dataset() {
 
 fn shows_a_running_job(mill: &Mill, page: &Browser, job: &str) {
     page.shows("#jobs", "nightly.py: write_parquet");
+    page.shows("#jobs", "failed call");
     page.visit("/ui/workers");
     page.shows("#workers", &format!("#{}", job.rsplit('-').next().unwrap()));
     page.shows("#workers", " core");
@@ -95,9 +96,13 @@ fn shows_a_completed_job(mill: &Mill, page: &Browser, job: &str) {
         assert_eq!([2, 3, 5, 6, 7, 8].map(|cell| cells[cell].clone()), expected.map(|n| n.to_string()), "{cells}");
     }
 
+    page.click("#steps a");
+    page.shows("#figures", "Task statistics");
+
+    page.visit(&format!("/ui/jobs/{job}"));
     page.click("#result a");
     page.shows("#totals", "100 rows of parquet");
-    page.shows("#rows thead", "price\nFloat64");
+    page.shows("#rows thead", "price\nfloat64");
     page.shows("#rows tbody", "22\t2.5\t0");
     page.shows("#commits tbody", "append");
     assert_eq!(layout_faults(page), [""; 0]);

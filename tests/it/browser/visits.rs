@@ -92,7 +92,10 @@ impl Mill {
         let script = script.replace("GATE", &gate.display().to_string()).replace("ADDRESS", &self.master.address);
 
         let mut command = self.folder.command(tools::python("package"));
-        command.arg("-B").arg(self.folder.file(name, script)).env("GRISTMILL_PROGRAM", program());
+        self.folder.file(name, script);
+        // With `runpy`, tracebacks name the script without its temporary folder.
+        let run_script = format!("import runpy; runpy.run_path('{name}', run_name='__main__')");
+        command.args(["-B", "-c", &run_script]).env("GRISTMILL_PROGRAM", program());
         command.env("PYTHONPATH", concat!(env!("CARGO_MANIFEST_DIR"), "/python"));
         let done = ended(command.output().unwrap());
         assert_eq!(done.code, Some(0), "{}", done.err);

@@ -124,7 +124,12 @@ impl Worker {
 
     /// Whether the worker offers a build and has all required capabilities.
     pub(super) fn can_run(&self, offer: u32, requires: &[String]) -> bool {
-        self.offers.contains(&offer) && suits(&self.capabilities, requires)
+        self.offers.contains(&offer) && self.suits(requires)
+    }
+
+    /// Whether its capabilities suit a job with these requirements.
+    pub(super) fn suits(&self, requires: &[String]) -> bool {
+        suits(&self.capabilities, requires)
     }
 
     /// Whether the worker can start another task now.

@@ -52,11 +52,24 @@ impl Explainer<'_> {
     /// Describes the kind of worker that a job needs, if the cluster has no such worker.
     fn missing_worker(&self, id: u64) -> Option<String> {
         let job = self.scheduler.job(id).filter(|job| job.unserved_since.is_some())?;
+        if let Some(missing) = self.missing_capabilities(id) {
+            return Some(missing);
+        }
+
         let app = job.record.spec.app.as_ref()?;
         let requires = &job.record.spec.requires;
         let with_capabilities =
             if requires.is_empty() { String::new() } else { format!(" with {}", requires.join(", ")) };
         Some(format!("no worker{with_capabilities} has build {} of app {:?}", app.build, app.name))
+    }
+
+    /// Names the capabilities that a job requires, if no worker has them all.
+    pub(super) fn missing_capabilities(&self, id: u64) -> Option<String> {
+        let requires = &self.scheduler.job(id)?.record.spec.requires;
+        if requires.is_empty() || self.fleet.iter().any(|(_, worker)| worker.suits(requires)) {
+            return None;
+        }
+        Some(format!("the job needs a worker with {}, and there is none", requires.join(", ")))
     }
 
     pub(super) fn notices_of_workers(&self, id: u64) -> Vec<String> {

@@ -69,7 +69,8 @@ impl Watchdog<'_> {
 
         let app = record.spec.app.clone().unwrap_or_default();
         // Add the reason why suitable workers are missing, if it is known.
-        let notices = self.explainer().notices_of_workers(id);
+        let mut notices = self.explainer().notices_of_workers(id);
+        notices.extend(self.explainer().missing_capabilities(id));
         let why = notices.first().map(|why| format!("; {why}")).unwrap_or_default();
         let message = format!(
             "no worker has offered build {} of app {:?} for {:?}{why}",

@@ -136,6 +136,9 @@ impl<E: MasterEnv> Jobs<'_, E> {
 
         let live = state.jobs().filter(|job| job.pass.is_none() && wanted(job.id, &job.principal, job.state.into()));
         let mut found: Vec<(u64, api::JobStatus)> = live.map(|job| (job.id, state.status(job))).collect();
+        for (id, status) in found.iter_mut().filter(|(_, status)| status.state() != api::JobState::Queued) {
+            self.add_progress(*id, status);
+        }
 
         let rows = state.archive().filter(|row| wanted(row.id, &row.principal, row.state));
         let rows = rows.filter(|row| !self.operations.has_expired(row.ended_ms));
@@ -152,6 +155,18 @@ impl<E: MasterEnv> Jobs<'_, E> {
 
         let jobs = found.into_iter().map(|(_, status)| status).collect();
         Ok(api::ListJobsResponse { jobs, next_page_token })
+    }
+
+    /// Adds what only the leader knows about a running job, but not the list of its tasks.
+    fn add_progress(&self, id: u64, status: &mut api::JobStatus) {
+        if status.ended_ms == 0
+            && let Some(led) = self.driver.leading().as_ref().and_then(|leading| leading.master.status(id))
+        {
+            status.maps = led.maps;
+            status.reduces = led.reduces;
+            status.functions = led.functions;
+            status.notices = led.notices;
+        }
     }
 
     /// Waits until this master, whether leader or follower, has applied the command that ends a job. Waits forever if

@@ -87,6 +87,10 @@ pub struct Progress {
     /// it.
     #[serde(default)]
     pub step_ms: BTreeMap<usize, u64>,
+    /// The id of the job of each step's latest pass, by step number. Only a cluster has them.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub step_jobs: BTreeMap<usize, String>,
     /// The figures of a Dataset's functions in all passes. The code that runs the passes updates it.
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Figures::is_empty")]
@@ -174,6 +178,14 @@ impl Progress {
         if let Some(call) = self.next(graph) {
             let sum = self.step_ms.entry(call.pass.step).or_default();
             *sum = sum.saturating_add(ms);
+        }
+    }
+
+    /// Records the id of the job that runs the pass that [`Progress::next`] returns.
+    #[doc(hidden)]
+    pub fn note_job(&mut self, graph: &Graph, id: &str) {
+        if let Some(call) = self.next(graph) {
+            self.step_jobs.insert(call.pass.step, id.into());
         }
     }
 

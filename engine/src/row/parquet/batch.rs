@@ -73,6 +73,19 @@ pub(super) fn is_same(a: &Value<'_>, b: &Value<'_>) -> bool {
     a == b || encoded(a) == encoded(b)
 }
 
+/// A type as pyarrow's functions name it, such as "list<string>". Rarer types keep the name that they have in Rust.
+fn type_name(data_type: &DataType) -> String {
+    match data_type {
+        DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View => "string".into(),
+        DataType::Binary | DataType::LargeBinary | DataType::BinaryView => "binary".into(),
+        DataType::Boolean => "bool".into(),
+        DataType::List(item) | DataType::LargeList(item) => format!("list<{}>", type_name(item.data_type())),
+        DataType::Dictionary(_, value) => type_name(value),
+        _ if data_type.is_numeric() => data_type.to_string().to_lowercase(),
+        _ => data_type.to_string(),
+    }
+}
+
 impl Batch {
     pub(super) fn new(arrow: RecordBatch) -> Self {
         Self { arrow, origin: None, reached: 0 }
@@ -87,9 +100,9 @@ impl Batch {
         Self { reached, ..self }
     }
 
-    /// The type of each column, as Arrow names it.
+    /// The type of each column, for people.
     pub(crate) fn type_names(&self) -> Vec<String> {
-        self.fields().iter().map(|field| field.data_type().to_string()).collect()
+        self.fields().iter().map(|field| type_name(field.data_type())).collect()
     }
 
     pub(super) fn fields(&self) -> &arrow_schema::Fields {

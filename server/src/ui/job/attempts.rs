@@ -29,7 +29,13 @@ const COLUMNS: [Column; 5] = [
 
 /// Lists attempts, sorted by the column whose heading is `sort_column`, largest first. If no column has that
 /// heading, running and failed attempts come first.
-pub(crate) fn tasks(job: &api::JobStatus, trace: &Trace, sort_column: &str, visitor: &Visitor) -> Sections {
+pub(crate) fn tasks(
+    job: &api::JobStatus,
+    trace: &Trace,
+    sort_column: &str,
+    now_ms: u64,
+    visitor: &Visitor,
+) -> Sections {
     let mut attempts: Vec<&Attempt> = trace.attempts().iter().collect();
     attempts.sort_by_key(|attempt| {
         let outcome_rank = match attempt.outcome {
@@ -68,7 +74,7 @@ pub(crate) fn tasks(job: &api::JobStatus, trace: &Trace, sort_column: &str, visi
                     }
                     tbody {
                         @for attempt in attempts.iter().take(MAX_ATTEMPTS) {
-                            (row(job, trace, attempt))
+                            (row(job, trace, attempt, now_ms))
                         }
                     }
                 }
@@ -79,7 +85,7 @@ pub(crate) fn tasks(job: &api::JobStatus, trace: &Trace, sort_column: &str, visi
     vec![("state", heading(job, Some(visitor), "/tasks")), ("attempts", list)]
 }
 
-fn row(job: &api::JobStatus, trace: &Trace, attempt: &Attempt) -> Markup {
+fn row(job: &api::JobStatus, trace: &Trace, attempt: &Attempt, now_ms: u64) -> Markup {
     let state = match attempt.outcome {
         Outcome::Running => "running",
         Outcome::Done => "done",
@@ -98,6 +104,9 @@ fn row(job: &api::JobStatus, trace: &Trace, attempt: &Attempt) -> Markup {
             }
             td {
                 span class=(format!("badge {state}")) { (state) }
+                @if attempt.outcome == Outcome::Running && attempt.given_ms > 0 {
+                    span.id { " for " (duration(now_ms.saturating_sub(attempt.given_ms))) }
+                }
             }
             td { (trace.worker_of(attempt)) }
             td { (time(attempt.given_ms)) }

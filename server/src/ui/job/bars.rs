@@ -40,7 +40,11 @@ pub(super) fn bars(job: &api::JobStatus) -> Markup {
 fn tasks(name: &str, counts: &api::TaskCounts, is_running: bool) -> Markup {
     let waiting = counts.total.saturating_sub(counts.done + counts.running);
     let rest = [(counts.running, "running"), (waiting, "waiting"), (counts.backups, "with a backup")];
+    let reached = u64::from(counts.progress_ppm) * WIDTH / 1_000_000;
     let caption = html! {
+        @if is_running && counts.running > 0 {
+            (percent_of(reached)) " %: "
+        }
         (grouped(counts.done.into())) " of " (grouped(counts.total.into())) " done"
         @for (n, label) in rest {
             @if is_running && n > 0 {
@@ -55,7 +59,6 @@ fn tasks(name: &str, counts: &api::TaskCounts, is_running: bool) -> Markup {
 
     // Running tasks fill the bar as far as they have come.
     let done = width_of(counts.done, counts.total);
-    let reached = u64::from(counts.progress_ppm) * WIDTH / 1_000_000;
     bar(name, done, reached.saturating_sub(done), caption)
 }
 

@@ -1,5 +1,6 @@
 //! Statistics on how evenly a job's work was spread over tasks, keys and workers.
 
+use gristmill_proto::v1 as api;
 use maud::{Markup, html};
 
 use crate::trace::report::{HeavyKey, Report, SlowAttempt, Spread, StageReport};
@@ -7,13 +8,17 @@ use crate::ui::{duration, size};
 use gristmill_engine::sizes::{grouped, signed};
 use gristmill_engine::stats::counters::is_internal;
 
+/// A key is hot if it has this many values, and `HOT_FACTOR` times as many as any other key.
+const HOT_VALUES: u64 = 10_000;
+const HOT_FACTOR: u64 = 10;
+
 type Measure = (&'static str, Option<Spread>, fn(u64) -> String);
 
 fn measures(stage: &StageReport) -> impl Iterator<Item = Measure> {
     let measures: [Measure; 5] = [
         ("duration", stage.durations_ms, duration),
         ("input", stage.input_bytes, size),
-        ("records", stage.output_records, grouped),
+        ("records out", stage.output_records, grouped),
         ("output", stage.output_bytes, size),
         ("spilled", stage.spilled_bytes, size),
     ];
@@ -38,6 +43,23 @@ pub(super) fn figures(report: &Report) -> Markup {
             }
             @if !report.counters.keys().all(|name| is_internal(name)) {
                 (counters(report))
+            }
+        }
+    }
+}
+
+/// A notice about a key that has far more values than all others.
+pub(super) fn hot_key(job: &api::JobStatus) -> Markup {
+    let Some((first, others)) = job.heaviest.split_first() else { return Markup::default() };
+    let next_values = others.first().map_or(0, |next| next.values);
+    html! {
+        @if first.values >= HOT_VALUES && first.values / HOT_FACTOR >= next_values {
+            p.notice {
+                "One task receives all " (grouped(first.values)) " values of the key "
+                code { (String::from_utf8_lossy(&first.key).escape_debug()) } "."
+                @if next_values > 0 {
+                    " No other key has more than " (grouped(next_values)) "."
+                }
             }
         }
     }
@@ -200,6 +222,25 @@ fn counters(report: &Report) -> Markup {
                     }
                 }
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_key_far_above_the_others_is_hot() {
+        let notice = |values: &[u64]| {
+            let key = |&values| api::HeavyKey { key: "<guest>".into(), values, part: 0 };
+            hot_key(&api::JobStatus { heaviest: values.iter().map(key).collect(), ..Default::default() }).0
+        };
+
+        let text = "all 48,013 values of the key <code>&lt;guest&gt;</code>. No other key has more than 130.";
+        assert!(notice(&[48_013, 130]).contains(text), "{}", notice(&[48_013, 130]));
+        for values in [&[][..], &[900, 1], &[48_013, 20_000]] {
+            assert_eq!(notice(values), "");
         }
     }
 }

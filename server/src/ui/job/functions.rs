@@ -8,33 +8,62 @@ use maud::{Markup, html};
 
 use crate::ui::duration;
 
+const COUNTS: [&str; 7] = ["Rows in", "Rows out", "Rate", "Calls", "Reused", "Retried", "Failed"];
+
 pub(super) fn functions(job: &api::JobStatus) -> Markup {
     let figures = figures::summed(&job.functions);
-    let functions = figures.functions();
-    let total_ms = functions.iter().map(|function| function.busy_ms).fold(0, u64::saturating_add);
+    let total_ms = figures.functions().iter().map(|function| function.busy_ms).fold(0, u64::saturating_add);
+    let (of_user, of_package): (Vec<_>, Vec<_>) = figures.functions().iter().partition(|function| function.step > 0);
     html! {
-        @if !functions.is_empty() {
+        @if !figures.is_empty() {
             h2 { "Functions" }
-            @for function in functions {
+            @for function in &of_user {
                 @if let Some(error) = function.commonest_error() {
                     p.notice { strong { (function.name) } ": " (error) }
                 }
             }
-            div.scrolls {
-                table {
-                    thead {
-                        tr {
-                            th { "Function" }
-                            th.number { "Time" }
-                            @for name in ["Rows in", "Rows out", "Rate", "Calls", "Reused", "Retried", "Failed"] {
-                                th.number { (name) }
-                            }
+            @if !of_user.is_empty() {
+                (table(&of_user, total_ms))
+            }
+            p.hint {
+                "Times are summed over all interpreters. "
+                @for (index, work) in of_package.iter().enumerate() {
+                    @if index == 0 { "Outside your functions: " }
+                    (work.name) " " (percent(work, total_ms))
+                    @if index + 1 < of_package.len() { ", " } @else { "." }
+                }
+            }
+            @if of_user.iter().any(|function| function.failed > function.retried) {
+                p.hint { "A failed call that was not retried still waits for its retry, or its row was skipped." }
+            }
+            @if [job.maps, job.reduces].iter().flatten().any(|tasks| tasks.failures > 0) {
+                p.hint { "The calls of failed attempts are not counted here." }
+            }
+        }
+    }
+}
+
+fn percent(function: &Function, total_ms: u64) -> String {
+    format!("{:.0} %", 100.0 * function.busy_ms as f64 / total_ms.max(1) as f64)
+}
+
+fn table(functions: &[&Function], total_ms: u64) -> Markup {
+    html! {
+        div.scrolls {
+            table {
+                thead {
+                    tr {
+                        th { "Function" }
+                        th.number { "Time" }
+                        @for name in COUNTS {
+                            @let about = (name == "Reused").then_some("Calls whose results a checkpoint has saved");
+                            th.number title=[about] { (name) }
                         }
                     }
-                    tbody {
-                        @for function in functions {
-                            (row(function, total_ms))
-                        }
+                }
+                tbody {
+                    @for function in functions {
+                        (row(function, total_ms))
                     }
                 }
             }
@@ -48,22 +77,17 @@ fn row(function: &Function, total_ms: u64) -> Markup {
         None => (function.name.as_str(), ""),
     };
     let slowest_line = function.lines.first().map(|line| line.name.as_str()).filter(|line| *line != place);
-    let percent = 100.0 * function.busy_ms as f64 / total_ms.max(1) as f64;
     html! {
         tr {
-            @if function.step == 0 {
-                td.id { (name) }
-            } @else {
-                th scope="row" {
-                    (name)
-                    small { (place) }
-                    @if let Some(line) = slowest_line {
-                        small { "mostly at " (line) }
-                    }
+            th scope="row" {
+                (name)
+                small { (place) }
+                @if let Some(line) = slowest_line {
+                    small { "mostly at " (line) }
                 }
             }
             td.number {
-                (format!("{percent:.0} %"))
+                (percent(function, total_ms))
                 small { (duration(function.busy_ms)) }
             }
             @if function.has_counts() {
@@ -81,7 +105,7 @@ fn row(function: &Function, total_ms: u64) -> Markup {
                     }
                 }
             } @else {
-                td colspan="7" {}
+                td colspan=(COUNTS.len()) {}
             }
         }
     }

@@ -80,7 +80,8 @@ fn state(job: &api::JobStatus, step: &api::StepStatus) -> &'static str {
     }
 }
 
-pub(super) fn steps(job: &api::JobStatus, caption: &Caption) -> Markup {
+/// With `has_links`, each step links to the page of its latest pass.
+pub(super) fn steps(job: &api::JobStatus, caption: &Caption, has_links: bool) -> Markup {
     html! {
         @if !job.steps.is_empty() {
             h2 { "Steps" }
@@ -94,6 +95,7 @@ pub(super) fn steps(job: &api::JobStatus, caption: &Caption) -> Markup {
                             th { "Does" }
                             th { "Result" }
                             th { "Time" }
+                            th {}
                         }
                     }
                     tbody {
@@ -114,6 +116,11 @@ pub(super) fn steps(job: &api::JobStatus, caption: &Caption) -> Markup {
                                 td {
                                     @if step.duration_ms > 0 {
                                         (duration(step.duration_ms))
+                                    }
+                                }
+                                td.buttons {
+                                    @if has_links && !step.job.is_empty() {
+                                        a href=(format!("/ui/jobs/{}", step.job)) { "Tasks" }
                                     }
                                 }
                             }
@@ -217,6 +224,7 @@ mod tests {
         assert_eq!(edges, [(0, 1, Some(7)), (1, 3, Some(9)), (2, 3, None), (3, 4, None), (0, 4, Some(7))]);
         let job = api::JobStatus { state: api::JobState::Failed.into(), steps: all, ..Default::default() };
         assert_eq!(Vec::from_iter(job.steps.iter().map(|step| state(&job, step))), ["done", "failed", "skipped"]);
-        assert_eq!(steps(&job, &Caption::default()).0.matches(&format!(">{}</text>", size(7))).count(), 2);
+        let has_links = false;
+        assert_eq!(steps(&job, &Caption::default(), has_links).0.matches(&format!(">{}</text>", size(7))).count(), 2);
     }
 }

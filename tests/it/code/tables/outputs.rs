@@ -84,7 +84,7 @@ fn functions_may_give_records_or_pairs() {
     }
     let empty = f.job(&format!("{start}yield Pair(None, None); yield Pair('', '')"), "in --output-format csv -o empty");
     assert_eq!((empty.code, f.job(SAME, "empty --input-format csv").silent().lines().count()), (Some(0), 2));
-    f.job(&format!("{start}yield {{'z': 1j}}"), "in --output-format jsonl").refused("type complex, in {'z': 1j}");
+    f.job(&format!("{start}yield {{'z': 1j}}"), "in --output-format jsonl").refused("complex, in the column 'z'");
 }
 
 #[test]
