@@ -267,3 +267,21 @@ def test_text_that_looks_like_a_formula_is_escaped_on_request() -> None:
     data.write_csv("safe", escape_formulas=True)
     assert succeeds("cat", "plain") == '=a,b,c,d\n=1+1,-1," @x",a=b\n'
     assert succeeds("cat", "safe") == '"\'=a",b,c,d\n"\'=1+1",-1,"\' @x",a=b\n'
+
+
+def test_images_of_different_sizes_keep_their_shapes(capfd: pytest.CaptureFixture[str]) -> None:
+    def image(row: dict[str, int]) -> Any:
+        return np.full((row["n"], 2, 3), row["n"], "uint8") if row["n"] else None
+
+    def describe(batch: dict[str, Any]) -> list[str]:
+        return ["none" if cell is None else f"{cell.dtype} {cell.shape}" for cell in batch["image"]]
+
+    pq.write_table(pa.table({"n": [2, 0, 3]}), "in.parquet")
+    images = gm.read_parquet("in.parquet").with_column("image", image)
+    described = images.with_column("form", describe, format="numpy")
+    assert described.to_arrow()["form"].to_pylist() == ["uint8 (2, 2, 3)", "none", "uint8 (3, 2, 3)"]
+    assert images.map_batches(dict, format="numpy").to_arrow().to_pydict() == images.to_arrow().to_pydict()
+    assert "numpy.asarray" not in capfd.readouterr().err
+
+    assert described.map(lambda row: type(row["image"]).__name__).first() == "list"
+    assert "the column 'image' into a table" in capfd.readouterr().err

@@ -30,11 +30,11 @@ def figures(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """The latest figures that a terminal would show, without places and rates."""
     lines: list[str] = []
 
-    def update(_: Progress, message: Mapping[str, Any]) -> None:
+    def receive(_: Progress, message: Mapping[str, Any]) -> None:
         if message["figures"]:
             lines[:] = [re.sub(r" \(test_\S+, line \d+\)|, [\d.,]+/s", "", line) for line in message["figures"]]
 
-    monkeypatch.setattr(Progress, "update", update)
+    monkeypatch.setattr(Progress, "receive", receive)
     return lines
 
 
@@ -154,6 +154,19 @@ def test_a_value_that_cannot_be_written_is_reported_with_its_column(place: str) 
     with pytest.raises(gm.TaskError, match="cannot write .* in the column 'verdict' of ") as refused:
         gm.from_list([{"text": "long " * 99}]).with_column("verdict", lambda _: object()).write_parquet(f"{place}/out")
     assert "--" not in str(refused.value)
+
+
+def test_an_invalid_value_is_reported_with_its_option(place: str) -> None:
+    rows = gm.from_list([{"n": 1}])
+    with pytest.raises(gm.UsageError, match="^invalid value 'lz4' for compress: possible values: zstd, gzip"):
+        rows.write_json(f"{place}/out", compress="lz4")
+    assert rows.write_parquet(f"{place}/out", compress="snappy").rows == 1
+
+
+def test_a_batch_that_is_taken_for_columns_gets_a_hint() -> None:
+    with pytest.raises(TypeError) as caught:
+        gm.from_list([{"n": 1}]).map_batches(lambda batch: batch["n"]).collect()
+    assert 'format="numpy"' in caught.value.__notes__[-1]
 
 
 def test_a_note_advises_in_python(capfd: pytest.CaptureFixture[str]) -> None:

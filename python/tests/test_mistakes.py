@@ -146,6 +146,8 @@ OTHER_NAMES = [
     ("ds.colect", "did you mean 'collect'?"),
     ("ds.group_by('a').count", 'use agg(n="count")'),
     ("ds.group_by('a').map_group", "did you mean 'map_groups'?"),
+    ("ds.take_batch", "iter_batches"),
+    ("gm.data", "gm.read_csv"),
     ("gm.from_items", "use from_list"),
     ("gm.from_pydict", "use from_list(pyarrow.table(columns))"),
     ("gm.col", "no column expressions"),
@@ -165,6 +167,8 @@ OTHER_KEYWORDS = [
     ("ds.write_csv('out', apend=True)", "no option 'apend'; did you mean 'append'?"),
     ("ds.sort_by('a', descending=True)", "use reverse=True"),
     ("ds.join(ds, on='a', join_type='left')", "use how="),
+    ("ds.show(limit=1)", "use n="),
+    ("ds.group_by('a').agg({'a': 'mean'})", "agg takes only keywords; name each total"),
     ("gm.read_csv('in', sep=';')", "use separator="),
     ("gm.local(thread=1)", "did you mean 'threads'?"),
 ]

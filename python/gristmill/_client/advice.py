@@ -25,7 +25,7 @@ WORDS = {
     "read_without_header": 'if the files have no header, pass options="header=none"',
     "name_columns_once": 'name each column once, or pass options="header=none"',
     "choose_quoting": (
-        'pass options="quote=none" if quotes are ordinary characters, or '
+        'use options="quote=none" if quotes are ordinary characters, or '
         'options="escape=backslash" if a backslash escapes them (for run: '
         'input_format="csv,quote=none")'
     ),
@@ -99,3 +99,9 @@ def worded(message: Message) -> str:
 
 def advice_in(message: Message) -> list[str]:
     return [words_of(part) for part in message if "advice" in part]
+
+
+def invalid_option(flag: str, value: str, why: str) -> str:
+    """The message for a value that the program has refused. Its flags are named as our options."""
+    option = flag.replace("-", "_")
+    return f"invalid value {value!r} for {option}: {why}"

@@ -8,13 +8,15 @@ import linecache
 import re
 from typing import Any, Iterator, Mapping
 
-from gristmill._client.advice import advice_in, worded
+from gristmill._client.advice import advice_in, invalid_option, worded
 from gristmill._script.values import shown
 from gristmill._task import raised
 
 FRAME = re.compile(r'^  File "(.*)", line (\d+), in .*$(?!\n    )', re.MULTILINE)
 # Exceptions that silently end a loop or a script. An action raises `TaskError` in their place.
 SILENT = (StopIteration, StopAsyncIteration, GeneratorExit, SystemExit)
+# The error of a function that takes a list for a dictionary of columns, as Ray Data's batches are.
+LIST_HAS_NO_NAMES = "list indices must be integers or slices, not str"
 
 
 class JobError(Exception):
@@ -191,6 +193,9 @@ def with_record(error: BaseException, record: Any) -> BaseException:
     """Attaches the record to an exception, as the attribute `record` and as a note."""
     if record is not None and not hasattr(error, "record"):
         notes = [*getattr(error, "__notes__", ()), note_for(record)]
+        is_list_of_rows = type(record) is list and all(type(row) is dict for row in record)
+        if is_list_of_rows and raised.message_of(error) == LIST_HAS_NO_NAMES:
+            notes.append('a batch is a list of records; for columns, pass format="numpy"')
         vars(error).update(record=record, __notes__=notes)
     return error
 
@@ -211,7 +216,8 @@ def failure(report: Mapping[str, Any]) -> BaseException:
     `report` has the message, exit code and kind, and possibly a place and the exception of a user
     function.
     """
-    message = worded(report["worded"])
+    invalid = report.get("invalid")
+    message = invalid_option(**invalid) if invalid else worded(report["worded"])
     exception = json.loads(report.get("exception") or "{}")
     error_class = KINDS.get(report["kind"], JobError)
     job_error = error_class(message, report["code"])

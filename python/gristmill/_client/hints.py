@@ -80,7 +80,12 @@ def keyword_advice(keyword: str, parameters: Iterable[str]) -> str | None:
 def add_keyword_hint(
     error: TypeError, function: Callable[..., Any], keywords: Iterable[str]
 ) -> None:
-    """Rewrites the error of a call, if there is a hint for one of its unknown keywords."""
+    """Rewrites the error of a call, if there is a hint for one of its arguments."""
+    name = function.__name__
+    if name in spellings.POSITIONAL and f"{name}() takes 1 positional argument" in str(error):
+        error.args = (f"{name} takes only keywords; {spellings.POSITIONAL[name]}",)
+        return
+
     parameters = dict(inspect.signature(function).parameters)
     parameters.pop("self", None)
     takes_any_keyword = any(
@@ -94,5 +99,5 @@ def add_keyword_hint(
             continue
         advice = keyword_advice(keyword, parameters)
         if advice:
-            error.args = (f"{function.__name__} has no option {keyword!r}; {advice}",)
+            error.args = (f"{name} has no option {keyword!r}; {advice}",)
             return

@@ -40,6 +40,8 @@ class Progress:
         # The lines currently shown, and their display handle in a notebook.
         self.lines: list[str] = []
         self.display: Any = None
+        # The latest lines about the job's functions.
+        self.figures: list[str] = []
         # Timings for the profile, as (function, line, seconds).
         self.times: list[tuple[str, str, float]] = []
 
@@ -49,18 +51,21 @@ class Progress:
     def __exit__(self, *_: object) -> None:
         self.show([])
 
-    def update(self, message: Mapping[str, Any]) -> None:
+    def receive(self, message: Mapping[str, Any]) -> None:
         """Shows a message of the session. Figures stay after the last one if calls have failed."""
-        figures = message.get("figures", [])
+        self.figures = message.get("figures", [])
         if "progress" in message:
-            if self.is_shown and time.monotonic() - self.begun > DELAY:
-                self.show([message["progress"], *figures])
+            self.update(message["progress"])
             return
 
         self.show([])
         if self.is_shown and message.get("has_failed_calls"):
-            for line in figures:
+            for line in self.figures:
                 self.note(line)
+
+    def update(self, line: str) -> None:
+        if self.is_shown and time.monotonic() - self.begun > DELAY:
+            self.show([line, *self.figures])
 
     def note(self, text: str) -> None:
         """Prints a note from the program, or a line that a user function has printed."""

@@ -300,7 +300,7 @@ class Session:
             progress.note(worded(note))
         for warning in message["warnings"]:
             progress.issue(warning)
-        progress.update(message)
+        progress.receive(message)
         return message
 
     def cancel(self) -> None:

@@ -46,6 +46,7 @@ DATASET = {
     "topk top_k nlargest": "use top",
     "head": "use show(n) to print records, take(n) for a list, or limit(n) for a Dataset",
     "take_all to_pylist to_list to_dicts compute": "use collect()",
+    "take_batch": "use iter_batches(size=n, format=...), or take(n) for a list",
     "to_pydict to_dict": "use to_arrow().to_pydict()",
     "to_polars": "pass the Dataset to polars.DataFrame",
     "to_df to_dataframe": "use to_pandas()",
@@ -84,6 +85,10 @@ PACKAGE = {
     "from_parquet scan_parquet": "use read_parquet",
     "read_binary_files binary_files read_blob read_images from_glob_path": "use read_files",
     "read_delta read_deltalake": "use read_dataset",
+    "read_huggingface from_huggingface load_dataset": (
+        "download its files, and use read_parquet or read_json"
+    ),
+    "data": "the readers are in the package itself, as in gm.read_csv",
     "concat concatenate_datasets": "call union on the first Dataset",
     "col column lit when expr": NO_EXPRESSIONS,
     "udf pandas_udf func cls": (
@@ -99,6 +104,7 @@ PACKAGE = {
 # Keywords, under a parameter that the called function must have. The first entry that fits wins.
 KEYWORDS = {
     "size": {"batch_size": "use size=..."},
+    "n": {"limit num": "use n=..."},
     "format": {"batch_format": "use format=..."},
     "f": {
         "fn func function": "pass the function as the argument f",
@@ -140,3 +146,6 @@ KEYWORDS = {
     "columns": {"usecols": "use columns=..."},
     "threads": {"num_cpus n_workers num_workers": "use threads=..."},
 }
+
+# Advice for methods that get more positional arguments than they take.
+POSITIONAL = {"agg": 'name each total, as in agg(mean_price=("price", "mean"))'}

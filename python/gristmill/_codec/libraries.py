@@ -635,10 +635,37 @@ def as_arrays(batch: pa.RecordBatch) -> dict[str, np.ndarray]:
             for n, value in enumerate(as_list(column)):
                 objects[n] = value
             return objects
-        return column.to_numpy(zero_copy_only=False, writable=True)
+
+        converted = column.to_numpy(zero_copy_only=False, writable=True)
+        if has_matrices(column.type):
+            for n, cell in enumerate(converted):
+                converted[n] = stacked(cell)
+        return converted
 
     names = distinct_names(batch.schema.names)
     return {name: array(column) for name, column in zip(names, batch.columns)}
+
+
+def has_matrices(type_: pa.DataType) -> bool:
+    """Whether a type is a list of lists of numbers, at any depth."""
+    *lists, item = map(name_of, types_in(type_))
+    are_lists = len(lists) > 1 and all("list" in name for name in lists)
+    return are_lists and item in ("int", "uint", "halffloat", "float", "double")
+
+
+def stacked(cell: np.ndarray | None) -> np.ndarray | None:
+    """Makes one array of nested arrays, if they have equal shapes, as the rows of an image do."""
+    import numpy
+
+    if cell is None or cell.dtype != object:
+        return cell
+
+    rows = list(map(stacked, cell))
+    arrays = [row for row in rows if row is not None and row.dtype != object]
+    shapes = {array.shape for array in arrays}
+    if len(arrays) < len(rows) or len(shapes) != 1:
+        return cell
+    return numpy.stack(arrays)
 
 
 def parts_of(column: pa.Array) -> list[pa.Array]:

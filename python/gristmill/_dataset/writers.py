@@ -265,7 +265,7 @@ class Writers(Base[T]):
         schema: Any = None,
         parts: int | None = None,
         partition_by: Names = None,
-        compress: Codec | None = None,
+        compress: Literal["snappy"] | Codec | None = None,
         **options: Unpack[WriteOptions],
     ) -> Result:
         """Writes a row of Parquet for each record to a new folder. The folder appears when it is
@@ -281,7 +281,7 @@ class Writers(Base[T]):
             parts: The number of files, or the most in each folder of `partition_by`. By default
                 each task writes one.
             partition_by: Columns whose values become folders, as in `year=2026`.
-            compress: "zstd" or "gzip" in place of Snappy.
+            compress: "snappy", which is the default, "zstd" or "gzip".
             **options: See `WriteOptions`, for an output that exists and for the size of files.
 
         Examples:
@@ -291,8 +291,9 @@ class Writers(Base[T]):
             >>> gm.read_parquet("sales/year=2026").collect()
             [{'item': 'oats', 'year': 2026}]
         """
+        codec = None if compress == "snappy" else compress
         return self._write(
-            path, "parquet", columns, parts, partition_by, schema, options, compress=compress
+            path, "parquet", columns, parts, partition_by, schema, options, compress=codec
         )
 
     @without_our_frames

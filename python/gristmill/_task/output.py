@@ -306,7 +306,10 @@ class Rows(Output):
                 problem = "a value that contains itself, or that has hundreds of levels"
             culprit = value if key is None else (key, value)
             place = unsupported_column(value)
-            raise UserError(f"cannot write {problem}, in {place}{shown(culprit)}") from None
+            raise UserError(
+                f"cannot write {problem}, in {place}{shown(culprit)}; "
+                "convert it first, for example to text, bytes or an array"
+            ) from None
 
         if self.columns:
             self.flush()

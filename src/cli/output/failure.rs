@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::error::ErrorKind;
+use clap::error::{ContextKind, ErrorKind};
 use gristmill_engine::error::{Error, Message};
 use gristmill_engine::{codec, input};
 
@@ -178,7 +178,10 @@ impl Failure {
         let line = self.line();
         let place = if let Self::Engine(e) = self { e.place() } else { None };
         let worded = Message::read(&line);
-        serde_json::json!({"error": line, "code": self.code(), "kind": kind, "place": place, "worded": worded})
+        let invalid = if let Self::Arguments(e) = self { invalid_value(e) } else { None };
+        serde_json::json!({
+            "error": line, "code": self.code(), "kind": kind, "place": place, "worded": worded, "invalid": invalid,
+        })
     }
 
     fn is_denied(&self) -> bool {
@@ -271,6 +274,18 @@ fn print_help(e: &clap::Error) -> Result<(), Failure> {
         Err(error) if !e.use_stderr() && error.kind() != io::ErrorKind::BrokenPipe => Err(Error::Stdout(error).into()),
         _ => Ok(()),
     }
+}
+
+/// The flag whose value clap has refused, that value, and the reason. `None` for its other errors.
+fn invalid_value(e: &clap::Error) -> Option<serde_json::Value> {
+    let usage = e.get(ContextKind::InvalidArg)?.to_string();
+    let flag = usage.strip_prefix("--")?.split([' ', '=', '[']).next()?;
+    let value = e.get(ContextKind::InvalidValue)?.to_string();
+    let why = match std::error::Error::source(e) {
+        Some(source) => source.to_string(),
+        None => format!("possible values: {}", e.get(ContextKind::ValidValue)?),
+    };
+    Some(serde_json::json!({"flag": flag, "value": value, "why": why}))
 }
 
 /// Whether the clap error is really help or version text, either requested or shown for an incomplete command.
