@@ -20,7 +20,7 @@ from gristmill._calls.saved import SavedCalls
 from gristmill._calls.verdicts import Verdict
 from gristmill._script.context import Skip
 from gristmill._script.failures import Forwarded
-from gristmill._task.figures import Count
+from gristmill._task.figures import Count, NoCount
 from gristmill._task.frames import ADDRESS, ANSWER, Answer, Site, Up
 from gristmill._task.position import Place, Progress
 from gristmill._task.task import Task
@@ -103,8 +103,8 @@ class Window(Writer):
         self.piece_numbers = itertools.count()
         self.current = Pending(next(self.piece_numbers))
         self.pending: deque[Pending] = deque()
-        # Counts the records that it receives.
-        self.received = Count()
+        # In a Dataset, `StageCount` makes it count the records that it receives.
+        self.received: Count = NoCount()
         task.windows.append(self)
         self.cursor = task.cursor
         if self.cursor:

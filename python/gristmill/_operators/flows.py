@@ -15,14 +15,13 @@ class StageCount:
     """
 
     def __init__(self, window: Window, first_position: int, operators: Sequence[Each]) -> None:
-        """Makes the window count, if it does not yet."""
+        """Makes the window count."""
         self.window = window
         self.first_position = first_position
         self.operators = operators
 
         is_batched = operators[0].is_batched
-        if is_batched:
-            window.received = BatchCount(are_results=False)
+        window.received = BatchCount(are_results=False) if is_batched else Count()
 
         self.written: Count | None = None
         if not operators[-1].resizes:

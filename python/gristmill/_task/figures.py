@@ -118,6 +118,13 @@ class Count:
         return compress(records, ticks)
 
 
+class NoCount(Count):
+    """For records whose number nobody reads, such as those of a job file."""
+
+    def counting(self, records: Records) -> Iterator[Record]:
+        return iter(records)
+
+
 class BatchCount(Count):
     """Counts batches and their rows."""
 
