@@ -269,6 +269,16 @@ def test_text_that_looks_like_a_formula_is_escaped_on_request() -> None:
     assert succeeds("cat", "safe") == '"\'=a",b,c,d\n"\'=1+1",-1,"\' @x",a=b\n'
 
 
+def test_masks_of_different_sizes_keep_their_shapes() -> None:
+    masks = [[[True], [False]], None, [[False, True]]]
+    pq.write_table(pa.table({"mask": masks}), "in.parquet")
+    rows = gm.read_parquet("in.parquet")
+
+    shapes = rows.map_batches(lambda batch: [getattr(cell, "shape", None) for cell in batch["mask"]], format="numpy")
+    assert shapes.collect() == [(2, 1), None, (1, 2)]
+    assert rows.map_batches(dict, format="numpy").to_arrow()["mask"].to_pylist() == masks
+
+
 def test_images_of_different_sizes_keep_their_shapes(capfd: pytest.CaptureFixture[str]) -> None:
     def image(row: dict[str, int]) -> Any:
         return np.full((row["n"], 2, 3), row["n"], "uint8") if row["n"] else None

@@ -647,10 +647,10 @@ def as_arrays(batch: pa.RecordBatch) -> dict[str, np.ndarray]:
 
 
 def has_matrices(type_: pa.DataType) -> bool:
-    """Whether a type is a list of lists of numbers, at any depth."""
+    """Whether a type is a list of lists of numbers or booleans, at any depth."""
     *lists, item = map(name_of, types_in(type_))
     are_lists = len(lists) > 1 and all("list" in name for name in lists)
-    return are_lists and item in ("int", "uint", "halffloat", "float", "double")
+    return are_lists and item in ("bool", "int", "uint", "halffloat", "float", "double")
 
 
 def stacked(cell: np.ndarray | None) -> np.ndarray | None:
