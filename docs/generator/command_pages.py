@@ -123,7 +123,7 @@ def paragraphs(text: str) -> str:
 
 
 def listing(words: list[str], entries: list[Entry], addresses: dict[Entry, str]) -> Iterator[str]:
-    """Describes the entries that have no address yet and gives them one. Links to the others.
+    """Describes each new entry, and records its link in `addresses`. Links to known entries.
 
     The search of the site finds headings, so each description has one.
     """

@@ -12,7 +12,7 @@ use crate::options::Options;
 use crate::output::commit::decompressed;
 use crate::row::{Batch, OutputFormat, ReadAt, Value};
 
-/// Maximum bytes that are read of a part of text, before and after decompression.
+/// Maximum bytes that are read from the start of a text file. The same limit applies after decompression.
 const MAX_TEXT_BYTES: u64 = 1 << 20;
 /// Maximum characters of a cell.
 const MAX_CELL_CHARS: usize = 200;

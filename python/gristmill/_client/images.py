@@ -22,7 +22,7 @@ SIGNATURES = {
 }
 # Maximum width and height of a picture, in pixels.
 SIDE = 128
-# A larger image is not decoded.
+# Maximum pixels of an image that is decoded for display.
 MAX_PIXELS = 50_000_000
 # Without PIL, a file cannot be scaled down, and is shown only up to this size.
 MAX_FILE_BYTES = 256 << 10

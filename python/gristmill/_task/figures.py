@@ -129,7 +129,9 @@ class BatchCount(Count):
     """Counts batches and their rows."""
 
     def __init__(self, are_results: bool) -> None:
-        """Among results, only a `Whole` is a batch."""
+        """With `are_results`, it counts what a function returns. There, a batch is wrapped in
+        `Whole`, and any other item is one row.
+        """
         self.are_results = are_results
         self.batches = 0
         self.batched_rows = 0

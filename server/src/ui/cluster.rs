@@ -191,7 +191,7 @@ fn worker_row(worker: &api::Worker, pools: &[api::Pool], visitor: &Visitor) -> M
     }
 }
 
-/// The cells for processor, memory and scratch.
+/// Three cells of a worker's row: its busy cores, its used memory and its free scratch space.
 fn load(load: Option<api::WorkerLoad>) -> Markup {
     let Some(load) = load else { return html! { td colspan="3" {} } };
     let busy_cores = f64::from(load.busy_millicores) / 1e3;
