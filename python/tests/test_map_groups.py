@@ -116,3 +116,29 @@ def test_a_few_megabytes_of_groups_make_several_tasks() -> None:
     keys_by_part = [pq.read_table(part)["key"].to_pylist() for part in parts]
     assert len(parts) > 1 and all(keys_by_part)
     assert sum(keys_by_part, []) == list(range(100))
+
+
+def keys_and_types(group: pa.RecordBatch) -> list[tuple[int, int, str]]:
+    return [(group["key"][0].as_py(), len(group), str(group.schema.field("key").type))]
+
+
+@pytest.mark.all_cases
+@pytest.mark.parametrize("key", ["key", lambda row: row["key"]], ids=["name", "function"])
+def test_groups_are_tables_if_their_columns_must_first_be_found(key: Any) -> None:
+    table = dataset_of(key=pa.array([0, 1, 0], "int16"), amount=[1, 2, 3])
+    unnested = table.with_column("more", lambda row: {"twice": row["amount"] * 2}).unnest("more")
+    united = table.union(table.map_batches(lambda batch: batch, format="pyarrow"))
+
+    assert unnested.group_by(key).map_groups(keys_and_types, format="pyarrow").collect() == [(0, 2, "int16"), (1, 1, "int16")]
+    assert united.group_by(key).map_groups(keys_and_types, format="pyarrow").collect() == [(0, 4, "int16"), (1, 2, "int16")]
+
+
+@pytest.mark.all_cases
+@pytest.mark.parametrize("limit", [False, True], ids=["one job", "two jobs"])
+def test_groups_that_are_read_twice_are_tables(limit: bool) -> None:
+    grouped = dataset_of(key=pa.array([0, 1, 0], "int16")).group_by(lambda row: row["key"])
+    first = grouped.map_groups(keys_and_types, format="pyarrow")
+    second = grouped.map_groups(keys_and_types, format="pyarrow")
+
+    both = (first.limit(2) if limit else first).union(second)
+    assert both.collect() == [(0, 2, "int16"), (1, 1, "int16")] * 2

@@ -680,7 +680,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             group_key = nodes.Key(FunctionCapture(key, "group_by"))
         else:
             group_key = nodes.Key(names=key_names(key))
-        return Grouped(self._node.then(nodes.GroupKeys(group_key)))
+        return Grouped(self._node, group_key)
 
     @without_our_frames
     def describe(self) -> Dataset[dict[str, Any]]:
@@ -1185,8 +1185,9 @@ class Grouped(Generic[T]):
         [2]
     """
 
-    def __init__(self, keyed: Node) -> None:
-        self._keyed = keyed
+    def __init__(self, rows: Node, key: nodes.Key) -> None:
+        self._rows = rows
+        self._key = key
 
     # Type checkers would take any name for an attribute.
     if not TYPE_CHECKING:
@@ -1221,10 +1222,8 @@ class Grouped(Generic[T]):
             "Lima"  1    2.0
             "Oslo"  2    6.0
         """
-        grouping = self._keyed.operation
-        assert isinstance(grouping, nodes.GroupKeys), "`group_by` has made the node"
-        key = grouping.key
-        (rows,) = self._keyed.inputs
+        rows = self._rows
+        key = self._key
         if key.capture is None:
             return Dataset(rows.then(aggregate_of(key.names or [], totals)))
 
@@ -1281,7 +1280,8 @@ class Grouped(Generic[T]):
             "Oslo"  3     0.25
         """
         call = call_of("map_groups", f, options, format)
-        return Dataset(self._keyed.then(nodes.MapGroups(call)))
+        keyed = self._rows.then(nodes.GroupKeys(self._key))
+        return Dataset(keyed.then(nodes.MapGroups(call)))
 
 
 def key_of(key: Callable[[Any], Any] | Names, method: str) -> nodes.Key:

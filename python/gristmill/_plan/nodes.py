@@ -251,6 +251,11 @@ class Distinct(Operation):
 
 @dataclass(frozen=True, eq=False)
 class GroupKeys(Operation):
+    """Gives each row its key, for one `MapGroups`.
+
+    It is never stored or shared, because stored tables cannot keep their keys.
+    """
+
     key: Key
 
 

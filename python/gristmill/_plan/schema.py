@@ -102,14 +102,20 @@ class Resolver:
                 continue
             if schema.is_closed:
                 raise missing_column(name, schema.columns, advice)
-            self.unresolved.add(node)
+            self.add_unresolved(node)
         return schema
 
     def with_all_names(self, node: Node) -> Schema:
         schema = self.schema_of(node, Depth.ALL)
         if not schema.is_closed:
-            self.unresolved.add(node)
+            self.add_unresolved(node)
         return schema
+
+    def add_unresolved(self, node: Node) -> None:
+        if isinstance(node.operation, nodes.GroupKeys):
+            # Only its input can be stored.
+            (node,) = node.inputs
+        self.unresolved.add(node)
 
     def best_known(self, node: Node) -> Schema:
         """The fullest schema that has been resolved, or else what footers tell."""
