@@ -226,7 +226,8 @@ impl ProgressObserver {
         let total = self.total.load(Ordering::Relaxed);
         let done = self.done.load(Ordering::Relaxed);
         let tasks = lock(&self.records);
-        let processed = lock(&self.processed).filter(|_| !tasks.is_empty());
+        let counts_records = !tasks.is_empty();
+        let processed = if counts_records { *lock(&self.processed) } else { None };
         let share = processed.map(|bytes| bytes as f64 / total as f64);
         let records = (tasks.values().sum(), share);
         Some(Snapshot { phase, number, total, done, records, time: since.elapsed() })

@@ -24,7 +24,9 @@ pub(super) fn result(view: &View<'_>) -> Markup {
     }
 
     let output = job.spec.as_ref().map_or("", |spec| &spec.output);
-    let offers_files = view.has_links() && !is_temporary(output) && !matches!(view.preview, Some(Preview::Refused(_)));
+    let preview = if is_temporary(output) { None } else { view.preview };
+    let is_refused = matches!(preview, Some(Preview::Refused(_)));
+    let offers_files = view.has_links() && !is_temporary(output) && !is_refused;
     html! {
         div.title {
             h2 { "Result" }
@@ -49,7 +51,7 @@ pub(super) fn result(view: &View<'_>) -> Markup {
                 }
             }
         }
-        @match view.preview.filter(|_| !is_temporary(output)) {
+        @match preview {
             Some(Preview::Lines(lines)) => {
                 pre.preview tabindex="0" aria-label="First lines" { (lines) }
             }
