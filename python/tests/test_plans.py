@@ -73,6 +73,13 @@ def test_a_function_with_options_of_version_5_keeps_them() -> None:
     assert function == Function("map", abs, needs_actors=True, **options)
 
 
+def test_a_local_job_of_a_released_package_runs(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Those packages send only the folder, the path and the environment of their process."""
+    caller = plan.Caller
+    monkeypatch.setattr(plan, "Caller", lambda process, *fields: caller(process[:3], *fields))
+    assert gm.from_list([-1]).map(abs).collect() == [1]
+
+
 def price(_: object) -> None:
     pass
 

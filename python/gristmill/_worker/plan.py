@@ -53,14 +53,17 @@ TIMESTAMP_MARGIN = 0.02
 
 
 class Process(NamedTuple):
-    """State of a calling process that is never sent to a cluster."""
+    """State of a calling process that is never sent to a cluster.
+
+    A new field needs a default, because the packages of earlier releases do not send it.
+    """
 
     folder: str
     path: list[str]
     environment: dict[str, str]
     # Whether it caches the bytecode of the modules that it imports, and its `sys.pycache_prefix`.
-    writes_bytecode: bool
-    bytecode_folder: str | None
+    writes_bytecode: bool = False
+    bytecode_folder: str | None = None
     # The files of the user's modules that `path` does not lead to, by name.
     other_modules: Mapping[str, str] = {}
 
