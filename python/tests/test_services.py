@@ -148,6 +148,7 @@ def test_functions_without_these_options_stay_as_they_were() -> None:
     assert not function.has_gate and function.plan_version == 0
 
 
+@pytest.mark.each_version
 def test_statuses_and_pauses_are_found_in_the_errors_of_client_libraries() -> None:
     headers = email.message.Message()
     headers["Retry-After"] = "Thu, 01 Jan 1970 00:01:40 GMT"
@@ -164,6 +165,7 @@ def test_statuses_and_pauses_are_found_in_the_errors_of_client_libraries() -> No
         (error_with(response=response), (429, 1.5)),
         (error_with(response=of_botocore), (503, 4)),
         (error_with(retry_after=2.5), (None, 2.5)),
+        (error_with(code=189), (None, 0)),
         (error_with(status="bad", headers=7, response=None), (None, 0)),
         *((error_with(headers={"Retry-After": text}), (None, 0)) for text in ("soon", "", "-1", "nan", "Thu, 01 Jan 1970 00:00:01 GMT")),
     ]:

@@ -27,23 +27,33 @@ def part_of(holder: Any, name: str) -> Any:
         return None
 
 
-def parts_named(error: BaseException, names: tuple[str, ...]) -> Iterator[Any]:
-    """Yields the attributes with these names: of the exception, of its response, and likewise of
-    the exceptions that it was raised `from`.
-    """
+def with_causes(error: BaseException) -> Iterator[BaseException]:
+    """Yields an exception, and then those that it was raised `from`."""
     for _ in range(MAX_CAUSES):
-        response = part_of(error, "response")
-        for holder in (error, response, part_of(response, "ResponseMetadata")):
-            parts = (part_of(holder, name) for name in names)
-            yield from (part for part in parts if part is not None)
-
+        yield error
         if error.__cause__ is None:
             return
         error = error.__cause__
 
 
+def parts_named(error: BaseException, names: tuple[str, ...]) -> Iterator[Any]:
+    """Yields the attributes with these names: of the exception, of its response, and likewise of
+    its causes.
+    """
+    for cause in with_causes(error):
+        response = part_of(cause, "response")
+        for holder in (cause, response, part_of(response, "ResponseMetadata")):
+            parts = (part_of(holder, name) for name in names)
+            yield from (part for part in parts if part is not None)
+
+
 def status_of(error: BaseException) -> int | None:
-    for status in parts_named(error, STATUS_NAMES):
+    # In Python 3.8, urllib's errors have only `code`. Other libraries use that name for numbers
+    # that are no HTTP status.
+    of_urllib = [cause for cause in with_causes(error) if type(cause).__module__ == "urllib.error"]
+    codes = [part_of(cause, "code") for cause in of_urllib]
+
+    for status in (*parts_named(error, STATUS_NAMES), *codes):
         if isinstance(status, int) and status in HTTP_STATUSES:
             return status
     return None
