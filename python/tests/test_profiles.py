@@ -66,12 +66,14 @@ def test_progress_counts_records(options: dict[str, int], monkeypatch: pytest.Mo
         if re.search(r"map [\d,]+ records, [\d,.]+/s, [\d:]+( s)? left", line):
             Path(seen).touch()
 
-    def slow(n: int) -> bool:
-        time.sleep(0 if os.path.exists(seen) or time.monotonic() > deadline else 0.05)
+    def waits_halfway(n: int) -> bool:
+        while n % 2500 == 1250 and not os.path.exists(seen) and time.monotonic() < deadline:
+            time.sleep(0.05)
         return os.path.exists(seen)
 
     monkeypatch.setattr(Progress, "update", update)
-    assert gm.from_list(range(5000), parts=2).map(slow, **options).collect()[-1]
+    has_seen = gm.from_list(range(5000), parts=2).map(waits_halfway, **options).collect()
+    assert has_seen[1250] and has_seen[3750]
 
 
 @pytest.mark.parametrize("options", [{}, {"concurrency": 2}], ids=str)

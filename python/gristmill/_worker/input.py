@@ -23,7 +23,7 @@ from gristmill._operators.each import Read
 from gristmill._script import context, generators
 from gristmill._script.failures import Failure, Restart, UserError
 from gristmill._task import figures, profile
-from gristmill._task.frames import MARSHAL_VERSION, TICKET, Down, Up
+from gristmill._task.frames import HEAD, MARSHAL_VERSION, TICKET, Down, Up
 from gristmill._task.output import Delivered, Lines, Output, Pairs, Rows
 from gristmill._task.shuffle import Shuffle
 from gristmill._task.streams import Closed, Streams, as_json
@@ -96,7 +96,8 @@ class Input:
         self.is_stopped = False
         self.has_helped = False
 
-        # The bytes of all frames, and the number of `VIEW` frames received so far.
+        # The bytes of all frames, and the number of `VIEW` frames received so far. The program
+        # compares the bytes with all that it has sent, so they include headers and `TASK`.
         self.received_bytes = 0
         self.view_count = 0
         # The rows of the next batch before which `KEY_MARK` belongs.
@@ -126,7 +127,7 @@ class Input:
         if kind not in HANDLERS:
             raise ValueError(f"a task cannot take a frame of the kind {kind.name}")
 
-        self.received_bytes += len(payload)
+        self.received_bytes += HEAD.size + len(payload)
         if kind is Down.VIEW:
             self.view_count += 1
         if self.is_stopped:

@@ -48,7 +48,7 @@ class Server:
                 fields.update(overrides)
                 overrides = {}
                 description = Description(**fields)
-                self.run(program_of(description.plan), description)
+                self.run(program_of(description.plan), description, payload)
                 profile.pause()
             elif kind is Down.ACTOR:
                 from gristmill._worker import actor
@@ -58,7 +58,8 @@ class Server:
             else:
                 raise ValueError(f"a frame of the kind {kind.name} arrived before its task")
 
-    def run(self, program: Program, description: Description) -> None:
+    def run(self, program: Program, description: Description, payload: bytes) -> None:
+        """Runs a task. `payload` is that of its `TASK` frame."""
         streams = self.streams
         input_ = Input(program, streams, description, self.raises)
         self.input = input_
@@ -72,7 +73,6 @@ class Server:
             profile.shuffling = ""
 
         kind = Down.TASK
-        payload = b""
         with context.using(input_.task.scope), input_.task.cleanups:
             while kind is not Down.END:
                 input_.handle(kind, payload)
