@@ -135,7 +135,12 @@ fn started(sample: &Sample, folder: &Folder) -> (Node, String) {
     let at = format!("--at {}", sample.address);
     token_is_accepted(folder, &at);
     assert_eq!(login(folder, "admin", PASSWORD, &at).code, Some(0));
-    let then: Value = serde_json::from_str(&folder.read("jobs.json")).unwrap();
+
+    let mut then: Value = serde_json::from_str(&folder.read("jobs.json")).unwrap();
+    // Notices are not stored. They depend on the workers that have registered by now.
+    for job in then.as_array_mut().unwrap() {
+        job.as_object_mut().unwrap().remove("notices");
+    }
     let now = json(folder, &format!("jobs {at}"));
     assert!(includes(&now, &then), "after the upgrade:\n{now:#}\nbefore it:\n{then:#}");
     for job in then.as_array().unwrap() {
