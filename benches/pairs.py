@@ -159,6 +159,7 @@ def cases(gristmill: str, by_hand: str) -> dict[str, dict[str, str]]:
         "dataset-sum-spark": {"Dataset": dataset("sum"), "spark": peer("spark_sum")},
         "dataset-kmeans": {"Dataset": dataset("kmeans"), "spark": peer("spark_kmeans"), "dask": peer("dask_kmeans")},
         "cluster-python": {"submit": python_job("sum", events, "submit"), "run": python_job("sum", events)},
+        "cluster-kmeans": {"gm.connect": f"{dataset('kmeans')} connect", "gm.local": dataset("kmeans")},
         "streaming": {
             "run": ours(f"run streaming -mapper {scripts}/map.py -reducer {scripts}/reduce.py -numReduceTasks 2 prose120.txt"),
             "pipeline": shlex.join(["sh", "-c", pipeline]),
@@ -264,7 +265,8 @@ def run(command: str, servers: Servers, most_seconds: float = math.inf) -> Run:
             stop.cancel()
     if status != 0 and seconds < most_seconds:
         sys.exit(f"{command} failed: {Path('log').read_text()}")
-    nodes = [now - then for now, then in zip(servers.processor_seconds(), before) if "submit" in words]
+    uses_cluster = "submit" in words or "connect" in words
+    nodes = [now - then for now, then in zip(servers.processor_seconds(), before) if uses_cluster]
     leader, leader_peak = (nodes[0], servers.peak_mib()) if nodes else (0, 0)
     processor = usage.ru_utime + usage.ru_stime + sum(nodes)
     return Run(seconds, processor, usage.ru_maxrss / 1024, status != 0, leader, leader_peak, servers.requests, servers.fetched / 1e6)

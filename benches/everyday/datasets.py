@@ -1,5 +1,8 @@
 #!/usr/bin/env python3
-"""datasets.py JOB OUT: the jobs as Datasets. JOB is the name of a function."""
+"""datasets.py JOB OUT [connect]: the jobs as Datasets. JOB is the name of a function.
+
+With `connect`, it runs on a cluster, whose workers need NumPy in their `python3`.
+"""
 
 from __future__ import annotations
 
@@ -96,6 +99,9 @@ def tiny() -> gm.Dataset[Any]:
 
 
 if __name__ == "__main__":
+    if sys.argv[3:] == ["connect"]:
+        gm.connect(python="python3")
+
     name = "sum_" if sys.argv[1] == "sum" else sys.argv[1]
     job = globals()[name]
     job().write_text(sys.argv[2])
