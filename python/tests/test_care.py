@@ -43,6 +43,7 @@ def two_nights(home: str) -> str:
     return f"{home}/sales"
 
 
+@pytest.mark.slow
 def test_a_touched_file_is_known_and_a_corrected_one_is_refused_until_it_is_redone(place: str) -> None:
     table = two_nights(place)
     os.utime(f"{place}/logs/1.json", (0, 1))
@@ -67,6 +68,7 @@ def test_a_rebuild_records_its_inputs(place: str, mode: str) -> None:
     assert numbers(table) == [1, 2, 3, 4]
 
 
+@pytest.mark.slow
 def test_what_would_double_the_next_night_is_refused(place: str) -> None:
     table = two_nights(place)
     for source in gm.read_json(f"{place}/logs"), gm.read_parquet(table):
@@ -177,6 +179,7 @@ def test_a_table_follows_another_by_its_commits(place: str) -> None:
     assert (follow(changed="redo"), numbers(f"{place}/next")) == (1, [2])
 
 
+@pytest.mark.slow
 def test_cached_rows_do_not_replace_later_ones(place: str) -> None:
     table = two_nights(place)
     cached = gm.read_parquet(f"{table}/day=1").cache()
@@ -206,6 +209,7 @@ def test_a_dropped_day_stays_dropped(place: str) -> None:
     assert numbers(table) == [1, 2, 3]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "first, later, widened",
     [
@@ -235,6 +239,7 @@ def test_a_partition_is_not_replaced_under_another_spelling() -> None:
         gm.from_list([{"year": 2026, "n": 2}]).write_json("table", partition_by="year", replace_partitions=True)
 
 
+@pytest.mark.slow
 def test_a_partition_with_a_file_of_another_tool_is_not_replaced(place: str) -> None:
     table = two_nights(place)
     pq.write_table(pa.table({"n": [3]}), f"{table}/day=1/late.parquet")

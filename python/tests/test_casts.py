@@ -142,6 +142,7 @@ def test_tables_and_dictionaries_get_the_same_types() -> None:
     assert table.collect() == dictionaries.collect()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", [list, pa.Table.from_pylist])
 def test_an_error_names_the_column_and_the_value(form: Any) -> None:
     data = gm.from_list(form([{"n": 1, "sizes": [1, 2]}, {"n": 300, "sizes": [3]}]), parts=1)

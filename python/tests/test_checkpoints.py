@@ -361,6 +361,7 @@ def test_folders_that_tools_have_made_are_no_sources(monkeypatch: pytest.MonkeyP
     assert found == files_below("tools", is_generated) == ["tools/own.py"]
 
 
+@pytest.mark.slow
 @pytest.mark.each_version
 def test_functions_that_a_loop_or_a_factory_makes_share_no_calls() -> None:
     for name in ("small", "large"):

@@ -186,6 +186,7 @@ def test_each_column_has_the_zone_of_its_origin() -> None:
     assert given.map_batches(same, format="numpy").first()["at"].day == 2
 
 
+@pytest.mark.slow
 def test_the_origin_of_a_column_never_shows() -> None:
     for data in (events().map_batches(same, format="pyarrow"), localised(events()), localised(events()).filter(lambda row: row["n"])):
         seen = data.map_batches(lambda batch: [batch.schema], format="pyarrow").first()
@@ -216,6 +217,7 @@ def test_returned_values_stay_as_they_are_and_other_columns_keep_their_types(cel
         assert written(result).equals(wanted)
 
 
+@pytest.mark.slow
 def test_zones_and_nulls_pass_through_numpy() -> None:
     table = parquet(at=pa.array([0, None], pa.timestamp("us", "UTC")), x=[1.5, None], y=[float("nan"), 1])
     rows = table.collect()

@@ -158,6 +158,7 @@ def test_a_dataset_prints_the_types_of_tables_and_declarations(request: pytest.F
         assert columns_in(written) == UNKNOWN
 
 
+@pytest.mark.slow
 def test_a_result_has_the_rows_that_its_job_wrote(place: str) -> None:
     rows = gm.from_list(ROWS, parts=2)
     text = rows.write_text(f"{place}/text")

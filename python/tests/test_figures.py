@@ -81,6 +81,7 @@ async def refuse_later(row: dict[str, int]) -> int:
     return refuse(row)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("function", [refuse, refuse_later])
 def test_failed_and_retried_calls_are_counted_with_their_commonest_error(
     place: str, figures: list[str], function: Callable[..., Any]
@@ -92,6 +93,7 @@ def test_failed_and_retried_calls_are_counted_with_their_commonest_error(
     ]
 
 
+@pytest.mark.slow
 def test_saved_calls_count_as_reused(figures: list[str]) -> None:
     with gm.local(checkpoint="saved"):
         for count in (30, 100):
@@ -108,6 +110,7 @@ def test_a_terminal_keeps_the_commonest_error_after_the_job() -> None:
     os.close(theirs)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["rows.json", "rows.json.gz", "rows.csv", "rows.parquet"])
 def test_a_task_that_has_read_all_of_its_input_reports_how_far_its_function_is(store: Path, tmp_path: Path, name: str) -> None:
     path = f"ann/{tmp_path.name}/{name}"

@@ -219,6 +219,7 @@ def test_the_identity_of_a_function_with_a_version_never_changes(planner: Any) -
     assert found[:2] == ("6ee9457a0dea92a6115ef64ba2e303bd", "054c5c2a8876f4660793f9e05afd9eb9")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, {"keep": True}], ids=["checkpoint", "keep"])
 def test_a_changed_file_is_read_again(options: dict[str, Any]) -> None:
     class Prompted:

@@ -29,6 +29,7 @@ def output_of(code: str) -> str:
     return output.strip()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "settings, compiles_again, written",
     [
@@ -50,6 +51,7 @@ def test_interpreters_cache_bytecode_as_their_caller_does(settings: str, compile
     assert folders == ([written] if written else [])
 
 
+@pytest.mark.slow
 def test_an_interpreter_imports_the_library_of_a_later_step_ahead() -> None:
     code = """import sys
 gm.local(threads=1)

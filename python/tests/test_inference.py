@@ -87,6 +87,7 @@ def test_each_column_gets_the_type_that_its_cells_fit(place: str) -> None:
         assert with_types(rows.map(dict).collect()) == with_types(expected)
 
 
+@pytest.mark.slow
 @pytest.mark.one_version
 def test_a_late_cell_decides_even_for_the_first_rows(place: str) -> None:
     os.mkdir(f"{place}/in")
@@ -109,6 +110,7 @@ def test_a_file_without_values_gets_the_types_of_the_others() -> None:
     assert rows.schema().types == rows.to_arrow().schema.types == types
 
 
+@pytest.mark.slow
 def test_columns_keep_their_types_if_their_values_are_dropped(place: str) -> None:
     Path(place, "in.csv").write_text("n,price,day\n1,2.5,2026-03-01\n10,,\n")
     rows = gm.read_csv(f"{place}/in.csv", types="infer")
@@ -118,6 +120,7 @@ def test_columns_keep_their_types_if_their_values_are_dropped(place: str) -> Non
     assert last.write_parquet(f"{place}/out").output.schema() == none.to_arrow().schema == rows.schema()
 
 
+@pytest.mark.slow
 def test_blocks_with_and_without_bad_rows_stay_in_order() -> None:
     lines = [f"{n},{n % 7},{'x' * 50}" for n in range(15_000)]
     lines[7000] += ",surplus"

@@ -122,6 +122,7 @@ def test_mistakes_are_named(form: Any, capsys: pytest.CaptureFixture[str]) -> No
             data.join(data, **options)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keys", [3, 700])
 def test_a_group_has_all_its_rows_in_order_and_keeps_their_types(place: str, keys: int) -> None:
     table = typed(3000).append_column("key", pa.array([n % keys or None for n in range(3000)], pa.int16()))
@@ -148,6 +149,7 @@ def test_a_group_is_skipped_as_a_whole(options: Any) -> None:
     assert data.collect() == [1.0] and [one["record"] for one in data.skipped] == [rows[::2]]
 
 
+@pytest.mark.slow
 @pytest.mark.one_version
 def test_no_group_is_cut_between_tasks() -> None:
     ids = np.arange(3_000_000)

@@ -107,6 +107,7 @@ def test_a_result_with_the_name_of_an_unread_column_gets_its_type() -> None:
     assert narrow.equals(whole, check_metadata=True)
 
 
+@pytest.mark.slow
 def test_a_few_megabytes_of_groups_make_several_tasks() -> None:
     keys = [n % 100 for n in range(10_000)]
     data = gm.from_list(pa.table({"key": keys, "text": ["x" * 1000] * len(keys)}))

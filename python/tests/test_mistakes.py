@@ -102,6 +102,7 @@ def test_a_wrong_argument_shows_only_the_line_of_the_user(code: str, class_: typ
     assert len(package_frames(error)) == OWN_FRAMES
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place_name", ["local", "in_process"])
 def test_a_failed_action_shows_only_the_code_of_the_user(place_name: str) -> None:
     getattr(gm, place_name)()

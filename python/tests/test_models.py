@@ -28,6 +28,7 @@ def only_part(folder: str) -> str:
     return part.read_text()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "version", "options"),
     [("record", 1, {}), ("record", 2, {}), ("batch", 2, {}), pytest.param("cell", 2, {"concurrency": 2}, marks=pytest.mark.slow)],
@@ -56,6 +57,7 @@ def test_a_model_is_written_as_its_fields(kind: str, version: int, options: dict
     assert list(cells) == list(expected) and json.loads(cells[last]) == expected[last]
 
 
+@pytest.mark.slow
 def test_a_model_declares_what_a_function_returns() -> None:
     answer = answer_class(pydantic)
     fields = ANSWER

@@ -142,12 +142,14 @@ def test_a_checkpoint_narrows_rows_and_shares_calls_with_whole_ones(
     assert reads == [["tag"], None]
 
 
+@pytest.mark.slow
 def test_saved_calls_outlive_an_edit_of_a_later_function() -> None:
     data = source().with_column("paid", by_tag, retries=1)
     first = resumed(data.with_column("later", lambda row: row["size"]).drop("later"))
     assert resumed(data.with_column("later", lambda row: row["id"]).drop("later")) == first
 
 
+@pytest.mark.slow
 def test_a_saved_call_serves_only_rows_with_the_same_input() -> None:
     def run(rows: list[Row]) -> list[Row]:
         return resumed(source(rows=rows).with_column("paid", by_tag, retries=1).filter(lambda row: row["size"] >= 0))
@@ -178,6 +180,7 @@ def test_a_version_keeps_calls_whatever_columns_an_edit_reads(kind: str, method:
     assert all(rows == first for rows in later)
 
 
+@pytest.mark.slow
 def test_calls_of_an_earlier_release_keep_their_whole_rows(reads: list[Any]) -> None:
     data = source().with_column("paid", by_tag, version="1")
     os.makedirs(f"kept/_calls/{checkpoints.digest('by_tag')}")

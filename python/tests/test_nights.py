@@ -41,6 +41,7 @@ def bucket(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
         yield
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("table", ["table", pytest.param("s3://lake/table", marks=needs_minio)])
 def test_two_writers_that_are_killed_add_each_row_once(table: str, monkeypatch: pytest.MonkeyPatch) -> None:
     chance, wanted, seconds = chance_for(table), [], 0.1

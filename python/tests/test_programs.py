@@ -112,6 +112,7 @@ def test_random_programs_give_the_same_everywhere(
                 pytest.fail(f"program {start + number} of seed {SEED}, {shrunk(program, place, own)}", pytrace=False)
 
 
+@pytest.mark.slow
 @pytest.mark.each_version
 def test_rows_are_the_same_with_and_without_the_proof_of_their_columns() -> None:
     names = chance_for("proof").sample(sorted(OF_ROWS), len(OF_ROWS))

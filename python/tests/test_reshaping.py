@@ -52,6 +52,7 @@ def test_a_result_without_rows_has_its_types() -> None:
         assert result.to_arrow().schema == wanted
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", FORMS)
 def test_a_column_of_another_kind_or_a_taken_name_is_refused(form: Any) -> None:
     posts = gm.from_list(form(POSTS))
@@ -155,6 +156,7 @@ def test_fractions_must_add_up_to_one() -> None:
             gm.from_list([1]).random_split(fractions)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", FORMS)
 def test_semi_and_anti_joins_give_each_left_row_once(form: Any) -> None:
     # An inner join of the key 1 would have 400 million rows.

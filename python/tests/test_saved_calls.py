@@ -147,6 +147,7 @@ def test_what_a_call_does_to_its_row_and_to_counters_is_replayed(options: dict[s
             assert sizes.counters == {"rows:seen": 1}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, {"on_error": "skip"}, {"interpreters": 1}, {"concurrency": 2}])
 def test_with_column_takes_the_calls_of_map_that_left_their_row_alone(options: dict[str, Any]) -> None:
     def mark(row: dict[str, Any]) -> str:
@@ -166,6 +167,7 @@ def test_with_column_takes_the_calls_of_map_that_left_their_row_alone(options: d
     assert same == {"n": 0, "answer": mapped[0]} and marked["is_marked"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, {"interpreters": 1}, {"concurrency": 2}])
 def test_foreach_gets_an_equal_record_of_another_file(options: dict[str, Any]) -> None:
     sent = Path("sent").absolute()

@@ -45,6 +45,7 @@ def applied(rows: gm.Dataset[Any], column: str | None, function: Any, **options:
     return rows.with_column(column, function, **options) if column else rows.map_batches(function, **options)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", FUNCTIONS)
 def test_only_new_rows_are_called_and_the_table_is_that_of_whole_batches(name: str) -> None:
     column, format_, function = FUNCTIONS[name]
@@ -80,6 +81,7 @@ def test_other_columns_and_the_name_of_the_new_one_do_not_matter(where: str, req
     assert answers[0] == answers[1] and len(set(answers[0])) == 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("on_error", ["skip", "null"])
 @pytest.mark.parametrize("options", [{}, {"concurrency": 4}])
 def test_only_the_rows_that_have_failed_are_tried_again(on_error: Any, options: dict[str, Any]) -> None:

@@ -72,6 +72,7 @@ def test_a_row_function_sees_only_the_fields_of_its_row(sales: gm.Dataset[Any]) 
     assert [row["fields"] for row in counted] == [1, 1, 3]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("format_", ["pyarrow", "pandas", "polars"])
 def test_all_frames_have_the_same_columns_and_types(sales: gm.Dataset[Any], format_: str) -> None:
     pytest.importorskip(format_)
@@ -127,6 +128,7 @@ UNDECLARED: dict[str, Callable[[], gm.Dataset[Any]]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", UNDECLARED)
 def test_the_suffix_of_a_join_follows_from_all_left_rows(kind: str, one_job: None) -> None:
     owners = [{"n": n, "shop": f"of {n}"} for n in (1, 3)]
@@ -144,6 +146,7 @@ def test_a_join_refuses_a_suffixed_name_that_another_left_row_has(one_job: None)
         left.join(gm.from_list([{"n": 1, "shop": "farm"}]), on="n").collect()
 
 
+@pytest.mark.slow
 def test_a_shuffle_finds_the_columns_that_a_function_has_made(place: str) -> None:
     def made(n: int) -> dict[str, Any]:
         gm.counter("calls", "made")
@@ -159,6 +162,7 @@ def test_a_shuffle_finds_the_columns_that_a_function_has_made(place: str) -> Non
     assert widths.collect() == [3, 3, 3]
 
 
+@pytest.mark.slow
 def test_a_checkpoint_changes_no_frame_and_repeats_no_call() -> None:
     def logged(row: Any) -> Any:
         with open("calls", "a") as log:
@@ -193,6 +197,7 @@ def test_a_table_keeps_its_types_in_a_join_with_uneven_rows(how: str, capsys: py
     assert "loses their types" not in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_a_filtered_union_keeps_the_types_of_a_table_without_rows() -> None:
     table = pa.table({"small": pa.array([1], pa.int8())})
     both = gm.from_list(table).union(gm.from_list(OLD))
@@ -307,6 +312,7 @@ class Names:
         return repr(row)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", OPTIONS, ids=str)
 def test_a_function_gets_only_what_it_reads(place: str, options: dict[str, Any]) -> None:
     expected = ["{'shop': None}", "{'shop': None}", "{'shop': 'mill'}"]
@@ -330,6 +336,7 @@ class Divide:
         return 1 / (row["n"] - 3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", OPTIONS, ids=str)
 def test_an_error_has_the_whole_row_of_a_narrow_call(options: dict[str, Any]) -> None:
     sales = uneven("parquet")
@@ -372,6 +379,7 @@ def pieces(row: Any) -> Iterator[dict[str, Any]]:
     yield {"n": row["n"]}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [0, 3])
 def test_returns_gives_new_rows_their_columns(size: int) -> None:
     schema = pa.schema({"tag": pa.string(), "n": pa.int16()})

@@ -301,6 +301,7 @@ def test_a_failed_value_is_null(place: str) -> None:
     assert [entry["record"] for entry in pairs.skipped] == [("b", "x")]
 
 
+@pytest.mark.slow
 def test_a_crash_gives_a_null_and_counts_as_a_failure() -> None:
     pairs = gm.from_list([("a", 0), ("b", 1)], parts=1)
     assert pairs.map_values(lambda n: n or os._exit(1), on_error="null", interpreters=1).collect() == [("a", None), ("b", 1)]
@@ -334,6 +335,7 @@ def test_a_wrong_key_stops_the_job_early_and_keeps_the_output(style: str, where:
         assert gm.read_json("out").count() == 3000 and len(noted()) <= 2 * (6 + 10)
 
 
+@pytest.mark.slow
 def test_failures_within_the_share_stop_nothing() -> None:
     numbers = gm.from_list(range(1, 12_001), parts=1).map(lambda n: 1 / (n % 10), on_error="skip", max_failures=0.2, interpreters=1)
     assert numbers.count() == 10_800 and numbers.bad_records == 1200
@@ -365,6 +367,7 @@ def test_a_job_whose_calls_all_fail_warns_and_names_the_error(place: str) -> Non
     assert len(caught) == 1 and result.counters == {}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("style", "format_"), [("in its task", None), ("in its task", "list"), ("serial", None), ("async", "list")])
 def test_one_success_in_any_task_prevents_the_warning(style: str, format_: Any) -> None:
     def parse(argument: Any) -> Any:

@@ -44,6 +44,7 @@ def test_a_database_gets_all_rows_or_none(database: dict[str, Any]) -> None:
     assert gm.read_parquet("out").collect() == ORDERS
 
 
+@pytest.mark.slow
 @needs_postgres
 def test_a_database_has_each_row_once_after_a_lost_worker_a_backup_and_a_crash(
     database: dict[str, Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
