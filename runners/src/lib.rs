@@ -1,7 +1,7 @@
 //! Runs user code: scripts ([`streaming`]) and Python functions ([`python`]) as processes in a [`sandbox`], and
 //! WebAssembly components ([`wasm`]) in this process.
 //!
-//! Each kind of code has a [`Runner`](gristmill_engine::runner::Runner), wrapped in an app that the command line offers
+//! Each kind of code has a [`Runner`], wrapped in an app that the command line offers
 //! alongside the built-in apps. [`check`] finds mistakes in scripts and Python functions.
 
 // Three modules may use unsafe code: `process::child`, `process::clock` and `wasm::pages`.
