@@ -74,7 +74,7 @@ def test_a_function_with_options_of_version_5_keeps_them() -> None:
 
 
 def test_a_local_job_of_a_released_package_runs(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Those packages send only the folder, the path and the environment of their process."""
+    """Released packages send only the first three fields of `Process`."""
     caller = plan.Caller
     monkeypatch.setattr(plan, "Caller", lambda process, *fields: caller(process[:3], *fields))
     assert gm.from_list([-1]).map(abs).collect() == [1]

@@ -111,7 +111,7 @@ def test_caches_models_and_a_single_task_get_no_warning() -> None:
         assert gm.from_list(NUMBERS, parts=4).map(cached).count() == 150
         assert gm.from_list(NUMBERS, parts=4).map(first_of_each(), stateful=False).count() == 150
 
-        # With a second thread, a stalled machine could make the calls slow enough to get a helper.
+        # Use one thread. On a loaded machine a second interpreter would take over some calls, and the warning would be right.
         with gm.local(threads=1):
             assert gm.from_list(NUMBERS[:40], parts=1).filter(first_of_each()).count() == 30
 

@@ -113,7 +113,7 @@ class Resolver:
 
     def add_unresolved(self, node: Node) -> None:
         if isinstance(node.operation, nodes.GroupKeys):
-            # Only its input can be stored.
+            # Unresolved nodes get stored, and a table would lose its keys. So take the rows before.
             (node,) = node.inputs
         self.unresolved.add(node)
 

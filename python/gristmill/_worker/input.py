@@ -96,9 +96,10 @@ class Input:
         self.is_stopped = False
         self.has_helped = False
 
-        # The bytes of all frames, and the number of `VIEW` frames received so far. The program
-        # compares the bytes with all that it has sent, so they include headers and `TASK`.
+        # The bytes of all frames so far, including their headers and the `TASK` frame. The program
+        # counts the bytes that it sends in the same way, to compute the task's progress.
         self.received_bytes = 0
+        # The number of `VIEW` frames received so far.
         self.view_count = 0
         # The rows of the next batch before which `KEY_MARK` belongs.
         self.marked_rows: Sequence[int] = ()
