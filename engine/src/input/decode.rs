@@ -4,13 +4,14 @@
 //! extension decides only for formats without a magic number. If the format is recognised but not supported, the error
 //! names the format.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
 use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 
+use super::expansion::Expansion;
 use super::load::stream::Cutter;
 use super::load::{Content, Loaded, Visit};
 use crate::codec::charset::{Encoding, Recoded};
@@ -26,6 +27,7 @@ use crate::mem::isa::Isa;
 use crate::options::Options;
 use crate::row::{Batch, Rows, Scan};
 use crate::scratch::{Folder, Scratch};
+use crate::sync::lock;
 use crate::value::Stable;
 
 /// Number of bytes at the start of each chunk that are checked to be UTF-8. Checking whole chunks would slow down fast
@@ -80,6 +82,8 @@ pub(crate) struct ReadOptions {
     check_budget: Arc<AtomicUsize>,
     /// Number of the first input that contains bytes which are invalid in its encoding, or `NO_INPUT`.
     malformed: Arc<AtomicU32>,
+    /// For each input that user code has read as a stream: how much it grew at its latest reading.
+    expansions: Arc<Mutex<BTreeMap<u32, Expansion>>>,
 }
 
 /// Caches where a thread's previous chunk ended: the input's number, the chunk's nominal end, and the offset of the
@@ -114,6 +118,7 @@ impl ReadOptions {
             warnings: Arc::default(),
             check_budget: Arc::new(AtomicUsize::new(EXTRA_CHECKED)),
             malformed: Arc::new(AtomicU32::new(NO_INPUT)),
+            expansions: Arc::default(),
         }
     }
 
@@ -204,7 +209,29 @@ impl ReadOptions {
     }
 
     /// Opens an input as a stream of decompressed bytes, converted to UTF-8 if it is text.
-    pub(crate) fn open<'s>(&self, named: Named<'_>, mut raw: Stream<'s>) -> Result<Stream<'s>, Error> {
+    pub(crate) fn open<'s>(&self, named: Named<'_>, raw: Stream<'s>) -> Result<Stream<'s>, Error> {
+        if !self.is_for_code {
+            return self.decode(named, raw);
+        }
+
+        let expansion = Expansion::default();
+        let decoded = self.decode(named, expansion.count_stored(raw))?;
+        let counted = expansion.count_decoded(decoded);
+
+        let (input, _) = named;
+        lock(&self.expansions).insert(input, expansion);
+        Ok(counted)
+    }
+
+    /// Estimates how many bytes of an input's file hold `decoded_len` bytes of its records.
+    pub(crate) fn stored_len(&self, input: u32, decoded_len: u64) -> u64 {
+        match lock(&self.expansions).get(&input) {
+            Some(expansion) => expansion.stored_len(decoded_len),
+            None => decoded_len,
+        }
+    }
+
+    fn decode<'s>(&self, named: Named<'_>, mut raw: Stream<'s>) -> Result<Stream<'s>, Error> {
         let (input, name) = named;
         let failed = |source| Error::Read { name: name.into(), offset: 0, source };
         let mut head = first_bytes(&mut raw).map_err(failed)?;

@@ -4,9 +4,10 @@
 //! implements the trait in `source`, through which a pipeline reads its input. `spans` assigns units of input to
 //! threads. `sample` samples records, from which a sorting job chooses its key ranges. `parquet` reads the rows of
 //! Parquet files, and `partitions` adds columns from folder names to them. `table_logs` rejects tables that cannot be
-//! read as plain files.
+//! read as plain files. `expansion` relates decompressed bytes to the size of their file.
 
 pub(crate) mod decode;
+mod expansion;
 mod list;
 pub(crate) mod load;
 pub(crate) mod parquet;

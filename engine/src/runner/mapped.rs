@@ -125,7 +125,7 @@ impl<'m> Mapped<'m> {
             code.context.observer.advance(more);
         };
 
-        let processed = Processed::new(code.context.observer);
+        let processed = Processed::new(code.context.observer, self.input, n);
         let loader = RefCell::default();
         let read_wanted = |wanted: RangeRequest| wanted.read(self.input, n, &mut loader.borrow_mut());
         let run_attempt = |attempt: &Attempt<'m>, place: &mut String| {
@@ -160,13 +160,11 @@ impl<'m> Mapped<'m> {
 
                 let (input_id, offset) = position;
                 if input_id != base.input {
-                    processed.begin_file();
+                    processed.begin_file(input_id);
                 }
 
-                // The offsets of a compressed file count its bytes after decompression.
-                let max_bytes = if input_id == first_input && split.len > 0 { split.len } else { u64::MAX };
                 processed.hand_over(match block {
-                    Block::Bytes(bytes) => (offset.saturating_sub(start) + bytes.len() as u64).min(max_bytes),
+                    Block::Bytes(bytes) => offset.saturating_sub(start) + bytes.len() as u64,
                     Block::Batch(batch) => batch.reached(),
                 });
 
@@ -344,7 +342,7 @@ impl<'m> Mapped<'m> {
 
         code.count(counters)?;
         code.context.observer.advance(read);
-        code.context.observer.processed(read);
+        Processed::new(code.context.observer, self.input, n).report_all(read);
         let bad = bad.into_iter().map(|(at, reason, record)| (first, BadRecord { at, reason, record }));
         Ok(Some(Mapping { written, bad: bad.collect(), read }))
     }

@@ -59,6 +59,10 @@ pub(crate) trait Splits: Sync {
     /// Bytes of input whose size is known before it is read.
     fn known_bytes(&self) -> u64;
 
+    /// Estimates how many of those bytes hold `decoded_len` bytes of an input's records. They differ if the input is
+    /// compressed or converted.
+    fn stored_len(&self, input: u32, decoded_len: u64) -> u64;
+
     /// Passes the records of one of these ranges to `visit`, in order. Returns the number of input bytes read.
     fn load(&self, range: Split, loader: &mut Loader, stop: &AtomicBool, visit: &mut Visit<'_>) -> Result<u64, Error>;
 
@@ -96,6 +100,9 @@ impl Splits for Local<'_> {
     }
     fn known_bytes(&self) -> u64 {
         self.sources.known_bytes()
+    }
+    fn stored_len(&self, input: u32, decoded_len: u64) -> u64 {
+        self.sources.reading.stored_len(input, decoded_len)
     }
     fn load(&self, range: Split, loader: &mut Loader, stop: &AtomicBool, visit: &mut Visit<'_>) -> Result<u64, Error> {
         self.sources.load_split(range, loader, stop, visit)
@@ -140,6 +147,9 @@ impl Splits for TaskSplits<'_> {
     }
     fn known_bytes(&self) -> u64 {
         self.input.known_bytes()
+    }
+    fn stored_len(&self, input: u32, decoded_len: u64) -> u64 {
+        self.input.stored_len(input, decoded_len)
     }
     fn load(&self, range: Split, loader: &mut Loader, _: &AtomicBool, visit: &mut Visit<'_>) -> Result<u64, Error> {
         self.input.load_range(range.into(), loader, visit)

@@ -164,6 +164,11 @@ impl<'t> TaskInput<'t> {
         &self.names
     }
 
+    /// See [`ReadOptions::stored_len`].
+    pub(crate) fn stored_len(&self, object: u32, decoded_len: u64) -> u64 {
+        self.reading.stored_len(object, decoded_len)
+    }
+
     fn named(&self, object: u32) -> Named<'_> {
         (object, &self.names[object as usize])
     }

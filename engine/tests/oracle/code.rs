@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use gristmill_engine::app::{Delimiter, Format};
@@ -17,7 +17,7 @@ use gristmill_engine::runner::{
 
 use crate::apps::{Keys, Listing, Places};
 use crate::tasks::map_only;
-use crate::world::{Run, SMALL_MEMORY, Shape, World, pool};
+use crate::world::{Run, SMALL_MEMORY, Shape, World, compressed, pool};
 
 /// Turns all input of an attempt into its output.
 type Code = fn(&str) -> String;
@@ -44,6 +44,7 @@ struct Functions {
     failures: AtomicU32,
     /// Name of a file that each attempt leaves for the output. `{}` stands for the stage and number of the task.
     leaves: Option<&'static str>,
+    divides_streams: bool,
 }
 
 impl Functions {
@@ -53,7 +54,7 @@ impl Functions {
 }
 
 fn count() -> Functions {
-    Functions { map, combine: None, reduce: sum, failures: AtomicU32::new(0), leaves: None }
+    Functions { map, combine: None, reduce: sum, failures: AtomicU32::new(0), leaves: None, divides_streams: false }
 }
 
 impl Runner for Functions {
@@ -68,6 +69,9 @@ impl Runner for Functions {
     }
     fn parses(&self) -> bool {
         true
+    }
+    fn divides_streams(&self) -> bool {
+        self.divides_streams
     }
     fn begin<'r>(&'r self, attempt: &Attempt<'r>) -> Result<Box<dyn Session + 'r>, AttemptError> {
         let code = match attempt.stage {
@@ -103,6 +107,9 @@ impl Session for Running {
             record: b"bad".into(),
         });
         bad.collect()
+    }
+    fn processed_fraction(&self) -> Option<f64> {
+        Some(1.0)
     }
     fn exchange(&mut self, input: &[u8], _: &mut Vec<u8>) -> Result<usize, Failed> {
         self.input.extend_from_slice(input);
@@ -342,5 +349,39 @@ fn every_kind_of_job_notes_non_utf8_input_once() {
         job.run("test", world.inputs(), &options, target, &context).unwrap();
         let notes = notes.0.into_inner().unwrap();
         assert!(notes.len() == 1 && notes[0].contains("00001 is not UTF-8"), "{notes:?}");
+    }
+}
+
+#[derive(Default)]
+struct ProcessedBytes(AtomicU64);
+
+impl Observer for ProcessedBytes {
+    fn processed(&self, n: u64) {
+        self.0.fetch_add(n, Ordering::Relaxed);
+    }
+}
+
+/// The time left comes from the share of the files' sizes with which the code has finished.
+#[test]
+fn the_progress_in_a_compressed_file_adds_up_to_its_size() {
+    let lines: String = (0..5000_u32).map(|i| format!("the number {}\n", i.wrapping_mul(2_654_435_761))).collect();
+    let member = compressed(Compression::Gzip, lines.as_bytes());
+    assert!(member.len() * 2 < lines.len());
+
+    // These are 5 MB of text, which is more than one slice.
+    let file = member.repeat(50);
+    let size = file.len() as u64;
+    let world = World::named([("lines.gz", file)]);
+
+    for divides_streams in [false, true] {
+        let job = Functions { map: |_| String::new(), divides_streams, ..count() }.job(Reduces::None, false);
+        let processed = ProcessedBytes::default();
+        let context = Context { exec: pool(2), observer: &processed, stop: &AtomicBool::new(false) };
+        let options = world.options(Shape::parts(1), Run::PLAIN);
+        let target = Target::Writer(Box::new(std::io::sink()));
+        job.run("test", world.inputs(), &options, target, &context).unwrap();
+
+        let bytes = processed.0.into_inner();
+        assert!(bytes.abs_diff(size) < size / 8, "{bytes} of {size} bytes, in slices: {divides_streams}");
     }
 }
