@@ -69,6 +69,15 @@ def test_each_function_counts_its_rows_and_calls(place: str, figures: list[str])
     ]
 
 
+def test_the_slices_of_a_compressed_file_add_up(place: str, figures: list[str]) -> None:
+    # These 10 MB are three slices.
+    lines = "".join(json.dumps({**row, "padding": "x" * 100_000}) + "\n" for row in ROWS)
+    Path(f"{place}/rows.json.gz").write_bytes(gzip.compress(lines.encode()))
+
+    assert gm.read_json(f"{place}/rows.json.gz").filter(is_even).count() == 50
+    assert figures == ["is_even: 100 in, 50 out"]
+
+
 def refuse(row: dict[str, int]) -> int:
     if row["n"] % 25 == 1:
         raise ConnectionError("busy")

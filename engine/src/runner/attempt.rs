@@ -96,7 +96,7 @@ impl<'w> Work<'w> {
             out: Vec::new(),
             line_len,
             given: 0,
-            task: attempt.to_string(),
+            task: attempt.progress_name(),
             reported_counters: Counters::new(),
             reported_status: None,
         })

@@ -133,6 +133,17 @@ pub struct Attempt<'a> {
     pub observer: &'a dyn Observer,
 }
 
+impl Attempt<'_> {
+    /// Names the work in reports of progress, where each name has its own counts. The slices of a compressed file have
+    /// the same task number, so the name includes their offset.
+    pub fn progress_name(&self) -> String {
+        match self.split {
+            Some(SplitOf { start, .. }) if start > 0 => format!("{self} from byte {start}"),
+            _ => self.to_string(),
+        }
+    }
+}
+
 impl fmt::Display for Attempt<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} task {}", self.stage, self.task)

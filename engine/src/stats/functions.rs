@@ -4,6 +4,7 @@
 //! No result depends on them. A job's code can forge them, so every list and text is bounded.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +23,10 @@ const MAX_EXAMPLE: usize = 200;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Vec<Function>")]
 pub struct Figures(Vec<Function>);
+
+/// The latest figures of each task. A new report, also of a new attempt, replaces the task's previous one.
+#[derive(Debug, Default)]
+pub struct TaskFigures(BTreeMap<String, Figures>);
 
 /// The figures of one function. `gristmill.v1.FunctionFigures` describes the fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -119,6 +124,22 @@ impl Figures {
         {
             self.0.remove(idlest);
         }
+    }
+}
+
+impl TaskFigures {
+    /// Records what a task reports.
+    pub fn update(&mut self, task: &str, figures: Figures) {
+        self.0.insert(task.into(), figures);
+    }
+
+    /// The sums over all tasks.
+    pub fn total(&self) -> Figures {
+        let mut total = Figures::default();
+        for figures in self.0.values() {
+            total.add(figures);
+        }
+        total
     }
 }
 

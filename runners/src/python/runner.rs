@@ -392,7 +392,7 @@ impl Runner for Functions {
         if self.plan().is_some() && calls_map_function {
             // Report progress in records. Bytes read can be a poor measure: a `range` of any length is only a few bytes
             // of input.
-            attempt.observer.records(&attempt.to_string(), 0, Some(0.0));
+            attempt.observer.records(&attempt.progress_name(), 0, Some(0.0));
         }
 
         let guard = self.precautions.guard(attempt, route.may_need_actors && file.shares());

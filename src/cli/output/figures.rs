@@ -1,27 +1,25 @@
 //! Adds up what the functions of a Dataset have done while its job runs, as the leader does on a cluster.
 
-use std::collections::BTreeMap;
 use std::time::Instant;
 
-use gristmill_engine::stats::functions::Figures;
+use gristmill_engine::stats::functions::{Figures, TaskFigures};
 
 #[derive(Debug, Default)]
 pub(crate) struct LiveFigures {
     earlier_passes: Figures,
-    /// The latest report of each task of the current pass. A new attempt replaces that of the previous one.
-    tasks: BTreeMap<String, Figures>,
+    current_pass: TaskFigures,
     pass_began: Option<Instant>,
 }
 
 impl LiveFigures {
     pub(crate) fn begin_pass(&mut self) {
         self.earlier_passes = self.total();
-        self.tasks.clear();
+        self.current_pass = TaskFigures::default();
         self.pass_began = Some(Instant::now());
     }
 
     pub(crate) fn update(&mut self, task: &str, figures: Figures) {
-        self.tasks.insert(task.into(), figures);
+        self.current_pass.update(task, figures);
     }
 
     /// Takes the sums that a cluster has made.
@@ -31,14 +29,9 @@ impl LiveFigures {
     }
 
     pub(crate) fn total(&self) -> Figures {
-        let mut pass = Figures::default();
-        for figures in self.tasks.values() {
-            pass.add(figures);
-        }
-
         let duration_ms = self.pass_began.map_or(0, |began| began.elapsed().as_millis() as u64);
         let mut total = self.earlier_passes.clone();
-        total.add(&pass.during(duration_ms));
+        total.add(&self.current_pass.total().during(duration_ms));
         total
     }
 }

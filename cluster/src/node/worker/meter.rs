@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use gristmill_engine::job::{CheckpointStore, Journal, LiveCounters, Observer, Phase};
 use gristmill_engine::stats::counters::to_bits;
-use gristmill_engine::stats::functions::Figures;
+use gristmill_engine::stats::functions::{Figures, TaskFigures};
 use gristmill_engine::sync::lock;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1::FunctionFigures;
@@ -44,6 +44,8 @@ pub(super) struct Meter {
     so_far: Mutex<LiveCounters>,
     processed_ppm: Arc<Mutex<Option<u32>>>,
     functions: Option<Arc<Mutex<Vec<FunctionFigures>>>>,
+    /// The reports that `functions` adds up. An attempt has several if it maps slices or files one by one.
+    reported_figures: Mutex<TaskFigures>,
     /// The range of the task's overall progress that this meter covers, in parts per million.
     span_ppm: Range<u32>,
     total: AtomicU64,
@@ -67,6 +69,7 @@ impl Meter {
             so_far: Mutex::default(),
             processed_ppm: controls.processed_ppm.clone(),
             functions: controls.functions.clone(),
+            reported_figures: Mutex::default(),
             span_ppm,
             total: AtomicU64::new(0),
             done: AtomicU64::new(0),
@@ -103,10 +106,13 @@ impl Observer for Meter {
         *lock(&self.processed_ppm) = Some(self.ppm_after(&self.processed, n));
     }
 
-    fn functions(&self, _: &str, reported: Figures) {
+    fn functions(&self, task: &str, reported: Figures) {
         let Some(shared) = &self.functions else { return };
+        let mut reported_figures = lock(&self.reported_figures);
+        reported_figures.update(task, reported);
+
         let mask = self.log.mask();
-        let mut functions = figures::messages(&reported);
+        let mut functions = figures::messages(&reported_figures.total());
         for function in &mut functions {
             function.name = mask.cut_text(&function.name);
             for detail in function.lines.iter_mut().chain(&mut function.errors) {

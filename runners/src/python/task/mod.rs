@@ -87,6 +87,8 @@ pub(crate) struct Task<'t> {
     /// The counters that the task's helpers have reported.
     helper_counters: Counters,
     name: String,
+    /// See [`Attempt::progress_name`].
+    progress_name: String,
     /// Number of earlier attempts on this machine.
     earlier_attempts: u32,
     observer: &'t dyn Observer,
@@ -140,6 +142,7 @@ impl<'t> Task<'t> {
             guard: None,
             helper_counters: Counters::new(),
             name: String::new(),
+            progress_name: String::new(),
             earlier_attempts: 0,
             observer,
             logs_traceback: false,
@@ -171,6 +174,7 @@ impl<'t> Task<'t> {
             calls: Some(calls),
             guard: Some(guard),
             name: attempt.to_string(),
+            progress_name: attempt.progress_name(),
             earlier_attempts: attempt.number,
             // Log only the first attempt's messages: later attempts mostly repeat them, and the error holds those of the
             // last attempt.
@@ -453,10 +457,10 @@ impl<'t> Task<'t> {
         let Ok(Heartbeat { bytes, records, functions }) = serde_json::from_slice(payload) else { return };
         self.finished_total = bytes;
         if let Some(records) = records {
-            self.job_observer.records(&self.name, records, None);
+            self.job_observer.records(&self.progress_name, records, None);
         }
         if !functions.is_empty() {
-            self.job_observer.functions(&self.name, functions);
+            self.job_observer.functions(&self.progress_name, functions);
         }
     }
 
