@@ -169,8 +169,12 @@ impl<E: Env, S: StateMachine> Node<E, S> {
     /// [`Error::NotLeader`] if this node does not lead; [`Error::Refused`] if `to` is not a voter; [`Error::Unknown`]
     /// if `to` does not lead after `within`.
     pub async fn transfer_leadership(&self, to: u64, within: Duration) -> Result<(), Error> {
-        if let Err(forward) = self.inner.raft.as_leader() {
-            return Err(super::not_leader(forward));
+        // openraft's `as_leader` reads metrics that are published after those of `Node::watch` (`report_metrics` in
+        // its raft_core.rs). It could deny a leadership that the caller has just seen.
+        let leadership = self.leadership();
+        if !leadership.here {
+            let leader = leadership.leader.filter(|leader| leader.id != self.inner.identity.node);
+            return Err(Error::NotLeader { leader });
         }
         if !self.inner.raft.voter_ids().any(|voter| voter == to) {
             return Err(Error::Refused(format!("{} is not a voting member", id(to))));
