@@ -184,6 +184,7 @@ def test_damage_is_noticed() -> None:
     assert done.stdout == want and "damaged; 3 tasks ran again" in done.stderr and reused() == (4, 3)
 
 
+@pytest.mark.slow
 def test_a_dataset_goes_on_in_the_next_run_of_its_script(capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     write_inputs("ab")
     code = "gm.local(checkpoint='kept')\nimport os\nNAME = 'FACTOR'\nclass Sum(int): pass\nodd = {'1', '3'}\n"

@@ -65,6 +65,7 @@ def test_two_writers_that_are_killed_add_each_row_once(table: str, monkeypatch: 
         assert sorted(pyarrow.parquet.read_table(table)["n"].to_pylist()) == wanted
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("store", ["files", pytest.param("s3://lake", marks=needs_minio)])
 def test_a_cluster_that_is_killed_adds_each_row_once_beside_another_writer(store: str, monkeypatch: pytest.MonkeyPatch) -> None:
     chance, wanted, address = chance_for(store), [], f"127.0.0.1:{free_port()}"

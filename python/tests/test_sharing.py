@@ -220,6 +220,7 @@ STATEFUL = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.one_version
 @pytest.mark.parametrize("kind", STATEFUL)
 def test_a_function_that_remembers_gives_the_results_of_a_plain_loop(kind: str) -> None:

@@ -98,6 +98,7 @@ def test_a_database_has_each_row_once_after_a_lost_worker_a_backup_and_a_crash(
     assert sql("select * from orders order by id") == [tuple(row.values()) for row in ORDERS]
 
 
+@pytest.mark.slow
 @needs_minio
 def test_delta_lake_and_open_files_in_a_bucket(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     from deltalake import DeltaTable, write_deltalake

@@ -180,6 +180,7 @@ def test_a_job_whose_pool_has_gone_says_what_it_needs(cluster: Cluster) -> None:
     assert notice in succeeds("jobs", f"--at={cluster.at}", "-o", "json")
 
 
+@pytest.mark.slow
 def test_a_function_runs_on_the_workers_that_it_requires(cluster: Cluster) -> None:
     cluster.add("second", "--capability=gpu", "--capability=reserved")
     cluster.add("third", "--capability=pool:large", "--capability=reserved")
