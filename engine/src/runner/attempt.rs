@@ -53,7 +53,7 @@ pub(crate) struct Work<'w> {
     line_len: Option<usize>,
     given: u64,
     /// The task's name, and the counters and status last reported for it.
-    task: String,
+    pub(super) task: String,
     reported_counters: Counters,
     reported_status: Option<String>,
 }
@@ -96,7 +96,7 @@ impl<'w> Work<'w> {
             out: Vec::new(),
             line_len,
             given: 0,
-            task: attempt.progress_name(),
+            task: attempt.to_string(),
             reported_counters: Counters::new(),
             reported_status: None,
         })

@@ -125,6 +125,8 @@ impl<'m> Mapped<'m> {
             code.context.observer.advance(more);
         };
 
+        // Users see the name of the work in status lines, so only slices get a longer name than their task.
+        let is_later_slice = start > self.split_of(n).start;
         let processed = Processed::new(code.context.observer, self.input, n);
         let loader = RefCell::default();
         let read_wanted = |wanted: RangeRequest| wanted.read(self.input, n, &mut loader.borrow_mut());
@@ -135,6 +137,9 @@ impl<'m> Mapped<'m> {
                 Work::begin(&*code.job.runner, attempt, code.context, &code.halt, &progress, &code.job.shape)?;
             processed.begin_attempt();
             work.processed = Some(&processed);
+            if is_later_slice {
+                work.task = attempt.progress_name();
+            }
             if code.task_info.reduces == 0 {
                 // Without a shuffle, the pipeline leaves its own share of the memory unused.
                 work.set_memory(3 * code.memory_per_thread());
