@@ -353,35 +353,48 @@ fn every_kind_of_job_notes_non_utf8_input_once() {
 }
 
 #[derive(Default)]
-struct ProcessedBytes(AtomicU64);
+struct ByteCounts {
+    decoded: AtomicU64,
+    processed: AtomicU64,
+    /// The value of `decoded` when `processed` last grew.
+    decoded_at_last_progress: AtomicU64,
+}
 
-impl Observer for ProcessedBytes {
+impl Observer for ByteCounts {
+    fn advance(&self, n: u64) {
+        self.decoded.fetch_add(n, Ordering::Relaxed);
+    }
     fn processed(&self, n: u64) {
-        self.0.fetch_add(n, Ordering::Relaxed);
+        self.processed.fetch_add(n, Ordering::Relaxed);
+        self.decoded_at_last_progress.fetch_max(self.decoded.load(Ordering::Relaxed), Ordering::Relaxed);
     }
 }
 
-/// The time left comes from the share of the files' sizes with which the code has finished.
+/// Front ends divide the processed bytes by the size of the files to estimate the time left.
 #[test]
 fn the_progress_in_a_compressed_file_adds_up_to_its_size() {
     let lines: String = (0..5000_u32).map(|i| format!("the number {}\n", i.wrapping_mul(2_654_435_761))).collect();
     let member = compressed(Compression::Gzip, lines.as_bytes());
     assert!(member.len() * 2 < lines.len());
 
-    // These are 5 MB of text, which is more than one slice.
+    // The file has 5 MB of text, and a slice holds 4 MiB.
     let file = member.repeat(50);
     let size = file.len() as u64;
     let world = World::named([("lines.gz", file)]);
 
     for divides_streams in [false, true] {
         let job = Functions { map: |_| String::new(), divides_streams, ..count() }.job(Reduces::None, false);
-        let processed = ProcessedBytes::default();
-        let context = Context { exec: pool(2), observer: &processed, stop: &AtomicBool::new(false) };
+        let counts = ByteCounts::default();
+        let context = Context { exec: pool(2), observer: &counts, stop: &AtomicBool::new(false) };
         let options = world.options(Shape::parts(1), Run::PLAIN);
         let target = Target::Writer(Box::new(std::io::sink()));
         job.run("test", world.inputs(), &options, target, &context).unwrap();
 
-        let bytes = processed.0.into_inner();
+        let bytes = counts.processed.into_inner();
         assert!(bytes.abs_diff(size) < size / 8, "{bytes} of {size} bytes, in slices: {divides_streams}");
+
+        // The progress must not be complete while half of the text is still unread.
+        let decoded = counts.decoded_at_last_progress.into_inner();
+        assert!(decoded > 25 * lines.len() as u64, "complete after {decoded} bytes, in slices: {divides_streams}");
     }
 }
