@@ -70,7 +70,7 @@ def test_each_function_counts_its_rows_and_calls(place: str, figures: list[str])
 
 
 def test_the_slices_of_a_compressed_file_add_up(place: str, figures: list[str]) -> None:
-    # These 10 MB are three slices.
+    # The engine cuts a compressed file into slices of 4 MiB of text, so these 10 MB go to three mappers.
     lines = "".join(json.dumps({**row, "padding": "x" * 100_000}) + "\n" for row in ROWS)
     Path(f"{place}/rows.json.gz").write_bytes(gzip.compress(lines.encode()))
 

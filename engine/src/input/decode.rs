@@ -82,7 +82,7 @@ pub(crate) struct ReadOptions {
     check_budget: Arc<AtomicUsize>,
     /// Number of the first input that contains bytes which are invalid in its encoding, or `NO_INPUT`.
     malformed: Arc<AtomicU32>,
-    /// For each input that user code has read as a stream: how much it grew at its latest reading.
+    /// Byte counts of each stream that was opened for user code, by input. Opening an input again restarts them.
     expansions: Arc<Mutex<BTreeMap<u32, Expansion>>>,
 }
 
@@ -223,7 +223,8 @@ impl ReadOptions {
         Ok(counted)
     }
 
-    /// Estimates how many bytes of an input's file hold `decoded_len` bytes of its records.
+    /// Converts a length after decompression and recoding to the estimated length in the input's file. Returns it
+    /// unchanged for a plain file.
     pub(crate) fn stored_len(&self, input: u32, decoded_len: u64) -> u64 {
         match lock(&self.expansions).get(&input) {
             Some(expansion) => expansion.stored_len(decoded_len),

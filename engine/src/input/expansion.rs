@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::decode::Stream;
 
-/// The bytes that one stream has read from its file so far, and those that it has made of them.
+/// Counts the bytes that a stream has read from its file (`stored`), and the bytes that it has returned (`decoded`).
 #[derive(Debug, Default)]
 pub(super) struct Expansion {
     stored: Arc<AtomicU64>,
@@ -23,8 +23,8 @@ impl Expansion {
         Box::new(Counted { stream, bytes: self.decoded.clone() })
     }
 
-    /// Estimates how many bytes of the file hold `decoded_len` decoded ones. Decoders read ahead, so the estimate is
-    /// somewhat high at first.
+    /// Scales a decoded length by the compression ratio so far. Decoders read ahead, so the result is somewhat too high
+    /// at first.
     pub(super) fn stored_len(&self, decoded_len: u64) -> u64 {
         let stored = self.stored.load(Ordering::Relaxed);
         let decoded = self.decoded.load(Ordering::Relaxed);

@@ -4,7 +4,7 @@
 //! implements the trait in `source`, through which a pipeline reads its input. `spans` assigns units of input to
 //! threads. `sample` samples records, from which a sorting job chooses its key ranges. `parquet` reads the rows of
 //! Parquet files, and `partitions` adds columns from folder names to them. `table_logs` rejects tables that cannot be
-//! read as plain files. `expansion` relates decompressed bytes to the size of their file.
+//! read as plain files. `expansion` measures the compression ratio of a stream, for estimates of the time left.
 
 pub(crate) mod decode;
 mod expansion;

@@ -134,8 +134,8 @@ pub struct Attempt<'a> {
 }
 
 impl Attempt<'_> {
-    /// Names the work in reports of progress, where each name has its own counts. The slices of a compressed file have
-    /// the same task number, so the name includes their offset.
+    /// The key under which an observer keeps this attempt's counts. It includes the offset in the input, because all
+    /// slices of a compressed file have the same task number.
     pub fn progress_name(&self) -> String {
         match self.split {
             Some(SplitOf { start, .. }) if start > 0 => format!("{self} from byte {start}"),

@@ -1,7 +1,8 @@
 //! Estimates how many bytes of a map task's input its code has finished with. Megabytes of input may wait for a slow
 //! function, so the bytes that were read say little about the time left.
 //!
-//! The task counts decoded bytes, but reports bytes of files, because only their total is known in advance.
+//! Offsets count *decoded* bytes, after decompression. Reports count *stored* bytes, as they are in the files, because
+//! a job knows only that total in advance.
 
 use std::cell::Cell;
 
@@ -73,7 +74,7 @@ impl<'o> Processed<'o> {
         self.report(self.splits.stored_len(self.split.input, decoded_len));
     }
 
-    /// Stored bytes that the code has received.
+    /// How much of its files the code has received so far, in stored bytes.
     fn received(&self) -> u64 {
         let current_file = self.splits.stored_len(self.current_input.get(), self.current_file.get());
         self.earlier_files.get() + current_file

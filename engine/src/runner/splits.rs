@@ -59,8 +59,7 @@ pub(crate) trait Splits: Sync {
     /// Bytes of input whose size is known before it is read.
     fn known_bytes(&self) -> u64;
 
-    /// Estimates how many of those bytes hold `decoded_len` bytes of an input's records. They differ if the input is
-    /// compressed or converted.
+    /// Converts a length after decompression and recoding to the estimated length in the input's file.
     fn stored_len(&self, input: u32, decoded_len: u64) -> u64;
 
     /// Passes the records of one of these ranges to `visit`, in order. Returns the number of input bytes read.

@@ -24,7 +24,7 @@ const MAX_EXAMPLE: usize = 200;
 #[serde(from = "Vec<Function>")]
 pub struct Figures(Vec<Function>);
 
-/// The latest figures of each task. A new report, also of a new attempt, replaces the task's previous one.
+/// The latest figures of each task. Each report replaces the task's previous one, so a retried task is counted once.
 #[derive(Debug, Default)]
 pub struct TaskFigures(BTreeMap<String, Figures>);
 

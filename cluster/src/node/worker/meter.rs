@@ -44,7 +44,7 @@ pub(super) struct Meter {
     so_far: Mutex<LiveCounters>,
     processed_ppm: Arc<Mutex<Option<u32>>>,
     functions: Option<Arc<Mutex<Vec<FunctionFigures>>>>,
-    /// The reports that `functions` adds up. An attempt has several if it maps slices or files one by one.
+    /// The figures of each slice or small file that this attempt has mapped. `functions` holds their sum.
     reported_figures: Mutex<TaskFigures>,
     /// The range of the task's overall progress that this meter covers, in parts per million.
     span_ppm: Range<u32>,
