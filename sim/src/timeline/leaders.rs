@@ -2,14 +2,15 @@
 //! on after a fault, and excuse only the attempts that it has touched.
 //!
 //! A leader answers a waiting poll as soon as it gives up the worker or one of its attempts. So for as long as a poll
-//! waits, the leader regards the worker as registered, and the attempts that the poll names as running.
+//! waits, the leader regards the worker as registered, and the attempts that the poll names as running. Only an answer
+//! that ends the worker's incarnation comes later, because the leader first confirms it with a quorum.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use gristmill_proto::internal::v1 as wire;
 
-use super::{Attempt, Timeline};
+use super::{Attempt, Timeline, ends_incarnation};
 use crate::attempts::{AttemptId, id};
 use crate::causes::NODE_FAULTS;
 use crate::cluster::{Cluster, settings};
@@ -62,7 +63,7 @@ impl Timeline {
         let has_waited = answer.sequence == worker.poll.sequence && worker.polled + SAME_INSTANT < now();
 
         let mut running: Vec<AttemptId> = crate::attempts::accepted_in(answer).collect();
-        if has_waited {
+        if has_waited && !ends_incarnation(answer) {
             worker.known_until.insert(leadership, now());
             let tasks = worker.poll.running.iter().filter_map(|running| running.task);
             running.extend(tasks.filter_map(|task| task.attempt).map(id));
@@ -118,5 +119,55 @@ impl Timeline {
             return at < attempt.ran_until();
         }
         self.is_from_newest_leader(attempt) && attempt.known.values().any(|known| at < known.until)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft_rt::AsyncRuntime as _;
+
+    use super::*;
+    use crate::runtime::{SimRuntime, Simulation};
+
+    const INCARNATION: u64 = 4;
+    const SEQUENCE: u64 = 46;
+
+    /// Whether `answer` shows that the leader has regarded the worker as registered until it answered. The same poll
+    /// arrives once for each of `gaps_ms`, which is the time until the next arrival or the answer.
+    fn shows_registration(gaps_ms: &[u64], answer: wire::PollAnswer) -> bool {
+        let poll = wire::Poll { incarnation: INCARNATION, sequence: SEQUENCE, ..Default::default() };
+        let answer = wire::PollAnswer { sequence: SEQUENCE, ..answer };
+
+        Simulation::new(0).block_on(async {
+            let mut timeline = Timeline::default();
+            for gap in gaps_ms {
+                timeline.polled(&poll);
+                SimRuntime::sleep(Duration::from_millis(*gap)).await;
+            }
+
+            timeline.record_held(INCARNATION, &answer);
+            timeline.workers[&INCARNATION].known_until.values().any(|until| *until == now())
+        })
+    }
+
+    #[test]
+    fn a_poll_that_has_waited_shows_that_its_worker_was_registered() {
+        assert!(shows_registration(&[500], wire::PollAnswer::default()));
+        assert!(!shows_registration(&[1], wire::PollAnswer::default()));
+    }
+
+    #[test]
+    fn a_poll_that_tries_several_masters_waits_only_at_the_last() {
+        assert!(shows_registration(&[2_500, 500], wire::PollAnswer::default()));
+        assert!(!shows_registration(&[2_500, 1], wire::PollAnswer::default()));
+    }
+
+    #[test]
+    fn an_answer_that_ends_the_incarnation_shows_nothing() {
+        let fenced = wire::PollAnswer { fenced: "its lease expired".into(), ..Default::default() };
+        let drained = wire::PollAnswer { drained: true, ..Default::default() };
+
+        assert!(!shows_registration(&[500], fenced));
+        assert!(!shows_registration(&[500], drained));
     }
 }

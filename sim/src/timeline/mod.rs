@@ -159,8 +159,9 @@ pub(crate) struct Worker {
     /// `None` if the worker never received the answer to its registration.
     pub(crate) node: Option<NodeId>,
     pub(crate) apps: Vec<wire::AppOffer>,
-    /// Its newest poll, and when it arrived.
+    /// Its newest poll.
     pub(crate) poll: wire::Poll,
+    /// When that poll last arrived at a master. A worker that looks for the leader sends one poll to several masters.
     pub(crate) polled: Duration,
     /// Until when each leadership is known to have regarded it as registered.
     known_until: BTreeMap<Leadership, Duration>,
@@ -189,6 +190,11 @@ impl Worker {
         // The entry before `first` describes the start of the interval.
         self.free[first - 1..after].iter().all(|(_, is_free)| *is_free)
     }
+}
+
+/// Whether an answer tells its worker that it is drained or fenced.
+fn ends_incarnation(answer: &wire::PollAnswer) -> bool {
+    answer.drained || !answer.fenced.is_empty()
 }
 
 impl Timeline {
@@ -269,12 +275,14 @@ impl Timeline {
 
         self.make_void(poll.missing.iter().filter_map(|missing| missing.attempt).map(id));
         let worker = self.workers.entry(poll.incarnation).or_default();
+        if poll.sequence >= worker.poll.sequence {
+            worker.polled = now();
+        }
         if poll.sequence <= worker.poll.sequence {
             return;
         }
 
         worker.poll = poll.clone();
-        worker.polled = now();
         let has_free_slot = poll.free_slots > 0 && !poll.draining;
         worker.free.push((now(), has_free_slot));
 
@@ -294,9 +302,8 @@ impl Timeline {
             worker.drained = Some(now());
         }
 
-        let is_leaving = answer.drained || !answer.fenced.is_empty();
         let is_full = answer.assignments.len() >= worker.poll.free_slots as usize;
-        if is_leaving || is_full {
+        if ends_incarnation(answer) || is_full {
             worker.free.push((now(), false));
         }
 
