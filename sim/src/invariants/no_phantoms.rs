@@ -29,15 +29,14 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Option<Violation> {
 }
 
 /// Returns a violation if more jobs are unknown to the users than lost answers can explain. `max_unknown_jobs` is the
-/// number of submissions whose answer was lost, each of which may have created a job.
+/// number of jobs that the submissions whose answer was lost may have created.
 fn judge(existing: impl Iterator<Item = String>, known: &BTreeSet<&str>, max_unknown_jobs: usize) -> Option<Violation> {
     let unknown: BTreeSet<String> = existing.filter(|job| !known.contains(job.as_str())).collect();
     if unknown.len() <= max_unknown_jobs {
         return None;
     }
 
-    let what =
-        format!("jobs {unknown:?} exist, but no user got their ids, and only {max_unknown_jobs} answers were lost");
+    let what = format!("no user got the ids of jobs {unknown:?}, but lost answers explain only {max_unknown_jobs}");
     Some(violation(12, what))
 }
 

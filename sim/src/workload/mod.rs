@@ -127,8 +127,8 @@ pub(crate) struct Ledger {
     pub(crate) keys: BTreeMap<(String, String), String>,
     pub(crate) status_reads: Vec<StatusRead>,
     pub(crate) progress_reads: Vec<ProgressRead>,
-    /// Number of submissions that may have created a job that no user knows of. This happens if an answer is lost and
-    /// the retry is rejected or given up, or if a submission is repeated after its key has expired.
+    /// Number of jobs, including follow-up jobs, that may exist although no user knows of them. This happens if an
+    /// answer is lost and the retry is rejected or given up, or if a submission is repeated after its key has expired.
     pub(crate) max_unknown_jobs: usize,
     pub(crate) refusals: Vec<Refusal>,
     /// Concurrent jobs per user; 0: unlimited.

@@ -368,10 +368,14 @@ impl Submission {
         Self { phases: Phases::Both, output: other.output.clone(), overwrite: true, then: None, ..self }
     }
 
+    /// This job and its follow-up jobs.
+    pub(crate) fn sequence(&self) -> impl Iterator<Item = &Self> {
+        std::iter::successors(Some(self), |submission| submission.then.as_deref())
+    }
+
     /// Its output name and those of its follow-up jobs.
     pub(crate) fn claims(&self) -> impl Iterator<Item = &str> {
-        std::iter::successors(Some(self), |submission| submission.then.as_deref())
-            .map(|submission| submission.output.as_str())
+        self.sequence().map(|submission| submission.output.as_str())
     }
 
     /// The app of its spec.

@@ -62,10 +62,10 @@ impl User {
                     let may_give_up = (is_outcome_known || may_never_pass) && !self.users.is_calm();
                     if may_give_up && self.roll(20) == 0 {
                         if !is_outcome_known {
-                            self.users.ledger().max_unknown_jobs += 1;
+                            self.users.ledger().max_unknown_jobs += submission.sequence().count();
                         }
                         sometimes("a user gives up a submission");
-                        record(format!("{}: gives up submission {key}, which was not accepted", self.name));
+                        record(format!("{}: gives up submission {key}: {submission}", self.name));
                         return None;
                     }
                     self.pause_up_to_ms(300).await;
@@ -83,7 +83,7 @@ impl User {
                     sometimes("a submission is rejected");
                     record(format!("{}: submission {key} is rejected ({code:?}): {why}", self.name));
                     if !is_outcome_known {
-                        self.users.ledger().max_unknown_jobs += 1;
+                        self.users.ledger().max_unknown_jobs += submission.sequence().count();
                     }
                     return None;
                 }
@@ -101,7 +101,7 @@ impl User {
         let before = ledger.keys.insert((self.name.clone(), key.into()), job.into());
         let may_be_second = !is_outcome_known || before.as_ref().is_some_and(|before| before != job);
         if may_be_second && !self.users.keys_are_unexpired() {
-            ledger.max_unknown_jobs += 1;
+            ledger.max_unknown_jobs += submission.sequence().count();
         }
         if before.as_deref() == Some(job) {
             sometimes("a submission is repeated");
