@@ -23,14 +23,20 @@ use crate::faults;
 use crate::marks::sometimes;
 use crate::observation::Observation;
 use crate::runtime::now;
+use crate::timeline::TaskId;
 
 /// Only this many tasks of each job have their inputs looked up in the job's plan.
 const EXAMINED_TASKS: u32 = 64;
 
+/// Only this many lone attempts of a task count as progress. They suffice to find that the task kills its workers.
+const MAX_TRIALS: u32 = 6;
+
 #[derive(Default)]
 pub(crate) struct Assignments {
-    /// When the newest job or pass got its first task.
+    /// When a job or pass last got its first task, or a suspect was last tried alone.
     pub(crate) newest: Duration,
+    /// How often each task has run alone as a suspect.
+    trials: BTreeMap<TaskId, u32>,
     /// The app build that each job or pass last ran with, by job number.
     builds: BTreeMap<u64, String>,
     /// The version of each input that a worker was last assigned to map, by the worker's incarnation and the input's
@@ -56,6 +62,15 @@ impl Assignments {
         }
     }
 
+    /// On a small cluster, each trial waits for the long tasks of other jobs, and then destroys their results.
+    fn count_trial(&mut self, task: TaskId) {
+        let trials = self.trials.entry(task).or_default();
+        *trials += 1;
+        if *trials <= MAX_TRIALS {
+            self.newest = now();
+        }
+    }
+
     fn assigned(&mut self, worker: u64, assignment: &wire::Assignment, cluster: &Arc<Cluster>) -> Option<()> {
         let task = assignment.task?;
         let spec = JobSpec::decode(assignment.spec.clone()).ok()?;
@@ -76,6 +91,7 @@ impl Assignments {
 
         if assignment.alone {
             sometimes("a suspect runs alone");
+            self.count_trial((task.job, task.stage(), task.partition));
         }
         if assignment.level > cluster.old_level {
             sometimes("the feature level rises");

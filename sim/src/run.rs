@@ -171,7 +171,7 @@ async fn drive(cluster: &Arc<Cluster>, users: &Users, plan: &Plan, workload: &Wo
     let healed = now();
     let is_at_rest = || users.ledger().busy == 0 && lock(watches).is_clean(&FinishedRun { users, cluster });
 
-    // The time limit restarts with each new job or pass.
+    // The time limit restarts with each new job or pass, and with each trial of a task that may kill its workers.
     let deadline = || {
         let last_assigned = lock(watches).assignments.newest;
         let last_accepted = users.ledger().jobs.values().map(|job| job.since).max().unwrap_or_default();
