@@ -230,8 +230,13 @@ impl Watch {
 
         let mut idle = timeline.workers.iter().filter(|(_, worker)| worker.was_free(attempt.assigned, now()));
         let can_help = |id: u64| timeline.intact(id, cluster).is_some() && suits(cluster, timeline, id, attempt);
-        idle.any(|(id, _)| *id != attempt.worker && can_help(*id))
+        idle.any(|(id, _)| *id != attempt.worker && can_help(*id) && !may_be_set_aside(*id, timeline))
     }
+}
+
+/// Whether the leader may avoid a worker, because an attempt has failed on it.
+fn may_be_set_aside(worker: u64, timeline: &Timeline) -> bool {
+    timeline.attempts.values().any(|attempt| attempt.worker == worker && attempt.failure().is_some())
 }
 
 /// Describes a span of time, up to the last of these calls, in which more calls have begun than the rate allows.
