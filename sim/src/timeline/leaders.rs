@@ -37,6 +37,10 @@ impl Known {
     pub(super) fn since_now() -> Self {
         Self { since: now(), until: now() }
     }
+
+    fn includes(&self, at: Duration) -> bool {
+        self.since <= at && at < self.until
+    }
 }
 
 impl Timeline {
@@ -118,7 +122,7 @@ impl Timeline {
         if !cluster.causes.touch(&NODE_FAULTS, attempt.assigned, at) {
             return at < attempt.ran_until();
         }
-        self.is_from_newest_leader(attempt) && attempt.known.values().any(|known| at < known.until)
+        self.is_from_newest_leader(attempt) && attempt.known.values().any(|known| known.includes(at))
     }
 }
 
