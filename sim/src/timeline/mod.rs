@@ -60,6 +60,8 @@ pub(crate) struct Attempt {
     /// When its worker first reported `end`.
     pub(crate) reported: Duration,
     pub(crate) end: Option<End>,
+    /// When its worker first listed it as complete and without a share, as it does if the report does not fit a poll.
+    pub(crate) released_share: Duration,
     /// When the leader accepted its reported end.
     pub(crate) accepted: Duration,
     /// When it became void: it was cancelled or discarded, its worker lost it, or its segments were reported missing.
@@ -267,9 +269,12 @@ impl Timeline {
         }
 
         for running in &poll.running {
-            let attempt = self.attempts.get_mut(&attempt_of(running.task));
-            if let Some(attempt) = attempt.filter(|attempt| running.progress_ppm > attempt.progress_ppm()) {
+            let Some(attempt) = self.attempts.get_mut(&attempt_of(running.task)) else { continue };
+            if running.progress_ppm > attempt.progress_ppm() {
                 attempt.progress.push((now(), running.progress_ppm));
+            }
+            if running.progress_ppm == 1_000_000 && running.share == 0 {
+                attempt.released_share = attempt.released_share.min(now());
             }
         }
 
@@ -362,6 +367,7 @@ impl Timeline {
             assigned: now(),
             reported: NEVER,
             end: None,
+            released_share: NEVER,
             accepted: NEVER,
             void,
             moved: NEVER,

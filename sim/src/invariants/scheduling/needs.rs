@@ -53,7 +53,10 @@ pub(super) fn exceeds_concurrency(cluster: &Cluster, timeline: &Timeline, new: &
     }
 
     let units = new.spec.concurrency;
-    let holds_units = |other: &&Attempt| other.assignment.share > 0 && timeline.is_running_beside(other, new, cluster);
+    let holds_units = |other: &&Attempt| {
+        let has_share = other.assignment.share > 0 && new.assigned < other.released_share;
+        has_share && timeline.is_running_beside(other, new, cluster)
+    };
     let holders: Vec<&Attempt> = timeline.of_job(new.job()).filter(holds_units).collect();
     let held: u32 = holders.iter().map(|other| other.assignment.share).sum();
     if held > 0 {
