@@ -7,6 +7,7 @@ import itertools
 import os
 import pickle
 import time
+from collections import defaultdict
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Callable
@@ -71,8 +72,13 @@ def test_an_endless_job_pauses_and_stops_with_its_loop() -> None:
 @pytest.mark.one_version
 @pytest.mark.slow
 def test_a_cluster_computes_few_parts_ahead_and_stops_with_the_loop(store: Path, request: pytest.FixtureRequest) -> None:
-    def parts() -> int:
-        return sum(path.name.startswith("part-") for path in files_in(store / ".gristmill"))
+    def parts() -> list[Path]:
+        """The parts of the job that has the most. Late attempts of earlier jobs leave some until the next sweep."""
+        by_job = defaultdict(list)
+        for path in files_in(store / ".gristmill"):
+            if path.name.startswith("part-"):
+                by_job[path.parent].append(path)
+        return max(by_job.values(), key=len, default=[])
 
     with choose("cluster", request) as place:
         assert place._cluster
@@ -80,11 +86,13 @@ def test_a_cluster_computes_few_parts_ahead_and_stops_with_the_loop(store: Path,
         # Each part has several pieces.
         records = gm.from_list(range(10 * ahead), parts=10 * ahead).flat_map(lambda n: [(n, b"\xf5" * 400_000)] * 4).stream()
     assert list(itertools.islice(records, 4 * ahead)) == [(n // 4, b"\xf5" * 400_000) for n in range(4 * ahead)]
-    wait_until(lambda: parts() >= ahead)
-    assert parts() <= ahead + 1
+    wait_until(lambda: len(parts()) >= ahead)
+    unread = parts()
+    assert len(unread) <= ahead + 1
+
     del records
     assert "cancelled" in succeeds("jobs", "--context=test").splitlines()[1]
-    wait_until(lambda: parts() == 0)
+    wait_until(lambda: not any(path.exists() for path in unread))
 
 
 def test_a_stream_reports_what_it_has_skipped(place: str) -> None:
