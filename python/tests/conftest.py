@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import random
 import re
@@ -149,6 +150,16 @@ def add_user(user: str, context: str = "test", role: str = "user") -> None:
         succeeds("login", f"--context={context}", "--password-stdin", user, input="a password to begin\na secret of their own\n")
 
 
+def forget_logins(address: str) -> None:
+    """A new cluster may get the port of an earlier test's cluster, and would refuse the tokens that are saved for it."""
+    for file in Path(os.environ["GRISTMILL_CONFIG"]).parent.glob("*.json"):
+        # Other files of the program are in this folder too.
+        saved = json.loads(file.read_text())
+        if "clusters" in saved and address in saved["clusters"]:
+            with acting_as(file.stem):
+                succeeds("logout", f"--at={address}")
+
+
 @contextlib.contextmanager
 def node(folder: Path, *more: str, address: str = "127.0.0.1:0") -> Iterator[tuple[subprocess.Popen[bytes], str]]:
     """A process of `serve`, and its address."""
@@ -158,9 +169,13 @@ def node(folder: Path, *more: str, address: str = "127.0.0.1:0") -> Iterator[tup
     # The worker's own interpreter is then that of the tests, with their packages.
     variables = {**os.environ, "PATH": os.pathsep.join([os.path.dirname(sys.executable), os.environ["PATH"]])}
     words = [PROGRAM, "serve", *flags.split(), *more]
+    is_new = not (folder / "node").exists()
     with open(folder / "log", "w") as log, subprocess.Popen(words, cwd=folder, stderr=log, env=variables) as server:
         try:
-            yield server, wait_until(lambda: re.search(r"127\.0\.0\.1:[1-9]\d*", (folder / "log").read_text()))[0]
+            address = wait_until(lambda: re.search(r"127\.0\.0\.1:[1-9]\d*", (folder / "log").read_text()))[0]
+            if is_new:
+                forget_logins(address)
+            yield server, address
         finally:
             server.terminate()
 
