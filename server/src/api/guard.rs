@@ -142,7 +142,16 @@ impl Guard {
                 Freshness::Latest => node.authenticate_account_anew(&account).await,
             };
         }
-        found
+
+        match found {
+            // The token is probably from an earlier cluster at this address. Ignoring it would make its bearer an
+            // administrator of a cluster that they may not have meant.
+            Err(ApiError::Refused { code: code @ Code::Unauthenticated, message, .. }) if !self.0.login => {
+                let next_step = "this cluster needs no login: run `gristmill logout`, or send no token".into();
+                Err(ApiError::Refused { code, message, next_step })
+            }
+            found => found,
+        }
     }
 
     /// The error for a request that is not a gRPC call and matches no route or page.

@@ -544,6 +544,25 @@ fn every_master_refuses_a_revoked_token_within_a_second() {
     }
 }
 
+#[test]
+fn a_cluster_without_logins_says_how_to_drop_the_login_of_an_earlier_one() {
+    let folder = Folder::new();
+    let (earlier, _) = begun(&folder);
+    let at = earlier.address.clone();
+    drop(earlier);
+
+    let serve = format!("serve --no-login --data open --store open-store --listen {at}");
+    let mut node = Process::start(&folder, "open", &serve);
+    node.ready();
+    let refused = answered(|| folder.run(&format!("jobs --at {at}")));
+    assert_eq!(refused.code, Some(1), "{refused:?}");
+    assert!(refused.err.contains("this cluster needs no login: run `gristmill logout`"), "{refused:?}");
+
+    folder.out(&format!("logout --at {at}"));
+    let listed = answered(|| folder.run(&format!("jobs --at {at}")));
+    assert_eq!(listed.code, Some(0), "{listed:?}");
+}
+
 /// A cluster that ran with --no-login may have users, but has no signing key, and perhaps no administrator.
 #[test]
 fn users_created_before_logins_were_required_can_log_in() {
