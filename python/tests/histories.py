@@ -24,6 +24,7 @@ import sys
 import tempfile
 import time
 from collections import Counter, defaultdict
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Iterator, NamedTuple
 
@@ -279,6 +280,10 @@ class History:
         return f"gm.local(threads={project.threads}, checkpoint={checkpoint!r})"
 
     def run(self, project: Project, most_calls: int | None = None, has_checkpoint: bool = True) -> Run:
+        if self.is_on_cluster:
+            # A cluster refuses "./", which names a path on the caller's machine.
+            project = replace(project, spelling=project.spelling.replace("./", ""))
+
         self.script = project.script(self.home, self.place_code(project, has_checkpoint), self.service.port)
         for earlier in Path(self.home).glob("*.py"):
             earlier.unlink()
