@@ -11,7 +11,7 @@ from gristmill._calls.awaiting import READY, awaited
 from gristmill._codec.tables import fields_of, missing_column
 from gristmill._operators.base import Operator
 from gristmill._operators.each import RowOperator
-from gristmill._task.views import View
+from gristmill._task.views import Columns, View
 from gristmill._task.writer import Record, Records, UserFunction
 
 # A row, or the columns of a view.
@@ -70,7 +70,8 @@ class Projection(Operator):
             yield self.arranged(row, is_strict)
 
     def write_view(self, view: View) -> None:
-        columns = self.arranged(view.columns, is_strict=True)
+        # A view without rows lacks the columns that functions would have given its rows.
+        columns = self.arranged(view.columns, is_strict=len(view) > 0)
         self.out.write_view(View(view.source, view.numbers, columns))
 
 
@@ -78,6 +79,12 @@ def require(names: Iterable[str], columns: Named, advice: str = "") -> None:
     for name in names:
         if name not in columns:
             raise missing_column(name, columns, advice)
+
+
+def with_empty_columns(view: View, names: Iterable[str]) -> View:
+    """Gives a view without rows those of these columns that it lacks."""
+    absent: Columns = {name: [] for name in names if name not in view.columns}
+    return View(view.source, view.numbers, {**view.columns, **absent})
 
 
 class Fill(Operator):
@@ -119,6 +126,11 @@ class Select(Projection):
         if is_strict:
             require(self.names, columns)
         return {name: columns[name] for name in self.names if name in columns}
+
+    def write_view(self, view: View) -> None:
+        if len(view) == 0:
+            view = with_empty_columns(view, self.names)
+        super().write_view(view)
 
     def needs(self, later: set[str] | None, is_cautious: bool) -> set[str] | None:
         return set(self.names) if later is None else later.intersection(self.names)

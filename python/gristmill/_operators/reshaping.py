@@ -19,7 +19,7 @@ from gristmill._codec.tables import fields_of
 from gristmill._codec.types import is_missing, is_record
 from gristmill._codec.values import copies
 from gristmill._operators.base import Operator
-from gristmill._operators.columns import require
+from gristmill._operators.columns import require, with_empty_columns
 from gristmill._script.user_warnings import note
 from gristmill._script.values import IMMUTABLE, shown
 from gristmill._task.views import Row, View
@@ -60,6 +60,9 @@ class Reshaping(Operator):
             yield from self.rows_from(row)
 
     def write_view(self, view: View) -> None:
+        if len(view) == 0:
+            view = with_empty_columns(view, self.names)
+
         batch = self.batch_of(view, self.declared)
         if batch is None:
             return self.write(view.records(self.task.streams))

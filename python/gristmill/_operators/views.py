@@ -239,10 +239,11 @@ class Open(Beginning):
         Columns that functions will add are included, but are still empty.
         """
         columns = View.from_source(source).columns
+        is_strict = self.reads is not None and source.length > 0
         for earlier in self.operators:
             if earlier is operator:
                 break
-            columns = earlier.arranged(columns, is_strict=self.reads is not None)
+            columns = earlier.arranged(columns, is_strict)
         return columns
 
     def oldest(self) -> int | None:

@@ -174,6 +174,9 @@ class Prober(Sources):
         if stored.schema is None:
             tasks = self.tasks_of(Flow(stored, (VALUES,)), max_rows=None)
             stored.schema = schema_found(tasks, INFERRED)
+            if not any(task.rows for task in tasks):
+                # An empty table lacks the columns that functions would have given its rows.
+                stored.schema = replace(stored.schema, is_closed=False)
 
         found: Schema = stored.schema
         # Unless all columns were known, the records decide their order.

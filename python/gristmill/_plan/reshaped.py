@@ -58,13 +58,18 @@ def unnested(unnest: nodes.Unnest, schema: Schema) -> Schema:
     for name, column in schema.columns.items():
         if name not in unnest.names:
             nested.add_columns(columns, {name: column})
-        elif fields_in(name, column):
+        elif shows_fields(name, column):
             nested.add_columns(columns, columns_within(name, column, unnest.separator))
         else:
             is_closed = False
 
     is_ordered = schema.is_ordered and is_closed
     return replace(schema, columns=columns, is_closed=is_closed, is_ordered=is_ordered)
+
+
+def shows_fields(name: str, column: Column) -> bool:
+    """Whether a column's type is known. The type null is only that of a column without values."""
+    return any(arrow.name_of(field.type) != "null" for field in fields_in(name, column))
 
 
 def columns_within(name: str, column: Column, separator: str | None) -> Columns:
