@@ -118,6 +118,12 @@ async fn only_unsent_requests_are_reported_as_unsent() {
         let far = Peer { id: 1, address: address.to_string() };
         assert!(matches!(transport.call(&far, "echo".into(), SOON).await, Err(Error::NotSent(_))));
     }
+}
+
+/// It has a transport of its own: one that a port has refused backs off, also from a later server at that port.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn requests_that_arrive_are_never_reported_as_unsent() {
+    let transport = transport();
     let to = puppet().await;
     let answer = transport.call(&to, "refuse".into(), SOON).await;
     assert_eq!(answer, Err(Error::Refused("I will not".to_string())));
