@@ -1,4 +1,4 @@
-"""A table without rows cannot show the columns that functions would give its rows."""
+"""Tests jobs that name a column which a function adds, when a filter leaves no rows."""
 
 from __future__ import annotations
 
@@ -26,14 +26,14 @@ def tens() -> Any:
     return gm.from_list([{"v": 30, "z": 1}])
 
 
-# Each adds the column `v`, without declaring it.
+# Ways to add the column `v` without declaring it.
 ADDITIONS: dict[str, Step] = {
     "unnest": lambda rows: with_struct(rows).unnest("w"),
     "cache after unnest": lambda rows: with_struct(rows).unnest("w").cache(),
     "cache before unnest": lambda rows: with_struct(rows).cache().unnest("w"),
     "changing filter": lambda rows: rows.filter(adds_field),
 }
-# Each names that column, and has its result for the row {"k": 3, "v": 30}.
+# Operations that name `v`, each with the result expected for the row {"k": 3, "v": 30}.
 USES: dict[str, tuple[Step, dict]] = {
     "select": (lambda rows: rows.select("v", "k"), {"v": 30, "k": 3}),
     "drop": (lambda rows: rows.drop("v"), {"k": 3}),
@@ -49,7 +49,7 @@ USES: dict[str, tuple[Step, dict]] = {
 
 
 def rows_from(least: int) -> Any:
-    """Two files, of which the first never keeps a row."""
+    """Reads k = 1 from one file and k = 2, 3 from another, and keeps the rows with k >= least."""
     Path("in").mkdir(exist_ok=True)
     pq.write_table(pa.table({"k": [1]}), "in/1.parquet")
     pq.write_table(pa.table({"k": pa.array([2, 3], pa.int32())}), "in/2.parquet")

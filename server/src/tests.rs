@@ -120,7 +120,7 @@ async fn only_unsent_requests_are_reported_as_unsent() {
     }
 }
 
-/// It has a transport of its own: one that a port has refused backs off, also from a later server at that port.
+/// Kept apart from the test above, whose transport still backs off from ports that this server might reuse.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn requests_that_arrive_are_never_reported_as_unsent() {
     let transport = transport();

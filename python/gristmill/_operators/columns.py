@@ -70,7 +70,7 @@ class Projection(Operator):
             yield self.arranged(row, is_strict)
 
     def write_view(self, view: View) -> None:
-        # A view without rows lacks the columns that functions would have given its rows.
+        # Skip the check of an empty view: no function was called for it, so columns may be missing.
         columns = self.arranged(view.columns, is_strict=len(view) > 0)
         self.out.write_view(View(view.source, view.numbers, columns))
 
@@ -82,7 +82,7 @@ def require(names: Iterable[str], columns: Named, advice: str = "") -> None:
 
 
 def with_empty_columns(view: View, names: Iterable[str]) -> View:
-    """Gives a view without rows those of these columns that it lacks."""
+    """Adds an empty column for each name that the view lacks. The view must have no rows."""
     absent: Columns = {name: [] for name in names if name not in view.columns}
     return View(view.source, view.numbers, {**view.columns, **absent})
 

@@ -175,7 +175,7 @@ class Prober(Sources):
             tasks = self.tasks_of(Flow(stored, (VALUES,)), max_rows=None)
             stored.schema = schema_found(tasks, INFERRED)
             if not any(task.rows for task in tasks):
-                # An empty table lacks the columns that functions would have given its rows.
+                # Without rows, we cannot see which columns a function would have added.
                 stored.schema = replace(stored.schema, is_closed=False)
 
         found: Schema = stored.schema

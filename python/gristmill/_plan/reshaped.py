@@ -68,7 +68,7 @@ def unnested(unnest: nodes.Unnest, schema: Schema) -> Schema:
 
 
 def shows_fields(name: str, column: Column) -> bool:
-    """Whether a column's type is known. The type null is only that of a column without values."""
+    """Whether the column's type tells its fields. Arrow's type null, for no values, does not."""
     return any(arrow.name_of(field.type) != "null" for field in fields_in(name, column))
 
 
