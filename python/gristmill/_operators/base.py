@@ -60,6 +60,11 @@ class Operator(Writer):
     keys_by_fields = False
     # Whether its keys are only sorted, and never compared for equality.
     sorts = False
+    # For the last step of a chain: the columns that fail the task if they have categories with an
+    # order of their own, which the plan does not know.
+    doubted_columns: Sequence[str] = ()
+    # For a join: whether the plan has checked the types of its keys. Otherwise each task does.
+    trusts_keys = False
     # Whether it needs the name of each record's file.
     needs_file = False
     # Whether it reads or writes outside the job. A checkpoint then never saves its task.

@@ -6,7 +6,9 @@ and all else is in runners/src/python/plan.
 
 from __future__ import annotations
 
-from typing import Any, Literal, Sequence, TypedDict
+from typing import Any, Literal, Sequence, Sequence, TypedDict
+
+from gristmill._operators.base import Operator
 
 
 class Input(TypedDict):
@@ -51,6 +53,19 @@ class Route(TypedDict, total=False):
     keeps_empty: bool
     may_need_actors: bool
     needed: object
+    doubted_columns: list[str]
+    trusts_keys: bool
+
+
+def doubts_in(chain: Sequence[Operator]) -> Route:
+    """The fields of a route that say which keys its tasks must check."""
+    route: Route = {}
+    for operator in chain:
+        if operator.doubted_columns:
+            route["doubted_columns"] = list(operator.doubted_columns)
+        if operator.trusts_keys:
+            route["trusts_keys"] = True
+    return route
 
 
 class Merging(TypedDict):

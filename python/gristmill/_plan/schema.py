@@ -51,8 +51,12 @@ class Sources:
 
 
 class Resolver:
-    def __init__(self, sources: Sources) -> None:
+    def __init__(self, sources: Sources, inspects_keys: bool = False) -> None:
+        """With `inspects_keys`, jobs look at the keys whose types the plan does not know."""
         self.sources = sources
+        self.inspects_keys = inspects_keys
+        # The nodes that must be stored, so that their keys can be inspected.
+        self.to_inspect: set[Node] = set()
         self.resolved: dict[Depth, dict[Node, Schema]] = {depth: {} for depth in Depth}
         # The nodes whose columns are found in their stored records.
         self.stored: dict[Node, nodes.ReadStored] = {}
