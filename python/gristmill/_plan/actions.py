@@ -21,6 +21,7 @@ from gristmill._calls.verdicts import take_verdicts
 from gristmill._checkpoint import named_files
 from gristmill._client import attached, call_counts, checkpoints, tables
 from gristmill._client.cluster import Cluster
+from gristmill._client.doubts import doubts_keys
 from gristmill._client.errors import DataError, JobError, TaskError
 from gristmill._client.paths import located
 from gristmill._client.places import Place, flags, refuse_nesting
@@ -93,6 +94,8 @@ class Action:
     replaced_table: str | None = None
     # Whether this program commits a sink after the last job.
     feeds_sink: bool = False
+    # Whether keys of unknown types are inspected before they are joined or ordered.
+    inspects_keys: bool = False
 
     def counters(self) -> dict[str, int]:
         return sums_of(self.reports.values())
@@ -126,6 +129,8 @@ class Action:
                         self.shares = False
                     elif error._caused_by == "joins_files" and self.joins_files:
                         self.joins_files = False
+                    elif doubts_keys(error) and not self.inspects_keys and self.may_add_jobs(last):
+                        self.inspects_keys = True
                     else:
                         raise
 
@@ -138,7 +143,7 @@ class Action:
         # Check all names of columns before the first job calls a function.
         lowering.flow_of(last, stored={})
 
-        for_columns = stored_for_columns(last, resolver.unresolved)
+        for_columns = stored_for_columns(last, resolver.unresolved) | resolver.to_inspect
         if for_columns and not self.may_add_jobs(last):
             for_columns = set()
         waiting = jobs_before(last, self.shares, for_columns)[::-1]
@@ -216,7 +221,8 @@ class Action:
             return resolver.schema_of(last, Depth.ALL)
 
     def resolver(self) -> Resolver:
-        return Resolver(Prober(self.probe, not self.place._cluster, self.only_new))
+        prober = Prober(self.probe, not self.place._cluster, self.only_new)
+        return Resolver(prober, self.inspects_keys)
 
     def probe(self, flow: Flow, sink: Operator, take: int | None) -> Stored:
         """Runs a job that finds the columns of a source. The action's own job prints the notes."""

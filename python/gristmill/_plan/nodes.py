@@ -31,6 +31,10 @@ class Schema:
     streams: tuple[bytes, ...] = ()
     # Whether the known columns are in the order of the result.
     is_ordered: bool = True
+    # For a cache: its columns of CSV whose type nobody has declared, and the categories of its
+    # ordered columns. The stored cells do not show either.
+    undeclared: frozenset[str] = frozenset()
+    categories: dict[str, list[tuple[Any, ...]]] = field(default_factory=dict)
 
 
 # Nothing is known, as for the results of `map`.

@@ -574,6 +574,8 @@ class Planner:
         routes = {name: route_of(chain) for name, chain in self.chains.items()}
         for name, needed in self.needed.items():
             routes[name]["needed"] = needed
+        for name, chain in self.chains.items():
+            routes[name].update(physical.doubts_in(chain))
 
         numbered = list(enumerate(self.steps))
         return physical.Steps(
