@@ -55,6 +55,11 @@ advice! {
     LeaveColumnOut => "leave it out with --columns",
     LeaveItsColumnOut => "leave its column out with --columns",
 
+    // Keys.
+    ConvertKeys => "convert the keys of one side, as in int(key)",
+    StoreCategories =>
+        "to follow their order, install pyarrow and call cache() before this operation, or else cast the column to str",
+
     // Outputs.
     ChooseHowToWrite =>
         "choose another name or pass --overwrite to replace all of it, --append to add to it, or \

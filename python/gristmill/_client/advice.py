@@ -35,6 +35,12 @@ WORDS = {
     "name_no_format": "and only by read_parquet",
     "leave_column_out": "leave it out with columns=[...]",
     "leave_its_column_out": "leave its column out with columns=[...]",
+    # Keys.
+    "convert_keys": "convert the keys of one side, as in int(key)",
+    "store_categories": (
+        "to follow their order, install pyarrow and call cache() before this operation, or else "
+        "cast the column to str"
+    ),
     # Outputs.
     "choose_how_to_write": (
         "choose another name or pass overwrite=True to replace all of it, append=True to add to"
