@@ -6,6 +6,7 @@ import functools
 from types import AsyncGeneratorType
 from typing import TYPE_CHECKING, Any, AsyncIterator, Awaitable, Iterator
 
+from gristmill._codec.detached import all_detached
 from gristmill._script.values import IMMUTABLE
 
 if TYPE_CHECKING:
@@ -29,7 +30,7 @@ def awaited(value: Any, is_flat: bool = False) -> Any:
     while is_awaitable(value):
         value = result_of(value)
     if type(value) is AsyncGeneratorType:
-        return items_of(value) if is_flat else list(items_of(value))
+        return items_of(value) if is_flat else list(all_detached(items_of(value)))
     if len(READY) < MAX_READY:
         READY.add(type(value))
     return value

@@ -8,14 +8,14 @@ import os
 import resource
 import weakref
 from itertools import chain
-from typing import IO, Any, Callable, Iterator, Sequence
+from typing import IO, Any, Callable, Iterator, NamedTuple, Sequence
 
 from gristmill._codec import tags
 from gristmill._codec.classes import dumps
+from gristmill._codec.held_values import held_indexes
 from gristmill._codec.values import MARSHAL_VERSION, unpacked
 from gristmill._script import process
 from gristmill._script.failures import UserError
-from gristmill._script.user_warnings import warn
 from gristmill._script.values import IMMUTABLE
 
 # Maximum size in bytes of a spill file: 1 GiB, or the process's file size limit if that is lower.
@@ -25,10 +25,17 @@ if FILE_SIZE_LIMIT > 0:
     MAX_FILE = min(MAX_FILE, FILE_SIZE_LIMIT)
 # A join side above this many bytes stays a `LargeGroup`. A smaller one becomes a list.
 LARGE = 1 << 20
-LOST_CHANGE = (
-    "a function changed a value of a group above 4 MiB after its loop had moved on, and the "
-    "next loop over the group does not see that; begin with values = list(values)"
-)
+# The number of frames with held values at which they are first checked again.
+MIN_SWEEP = 2
+
+
+class Held(NamedTuple):
+    """The values of an evicted frame that the function still refers to, and so may change."""
+
+    indexes: list[int]
+    values: list[Any]
+    # The hash of their pickle when the frame was written. None if they cannot be pickled.
+    hash: int | None
 
 
 def pickle_of(values: list[Any]) -> bytes | None:
@@ -36,6 +43,11 @@ def pickle_of(values: list[Any]) -> bytes | None:
         return dumps(values)
     except Exception:
         return None
+
+
+def hash_of(values: list[Any]) -> int | None:
+    data = pickle_of(values)
+    return None if data is None else hash(data)
 
 
 def are_immutable(values: list[Any]) -> bool:
@@ -51,7 +63,8 @@ class LargeGroup(Sequence[Any]):
 
     Input frames are appended to files, and one frame at a time is loaded. Only the methods and
     operators borrowed from `list`, such as `sort` and `+`, load all values. If a function mutates a
-    frame's values, the frame is written back on eviction.
+    frame's values, the frame is written back on eviction. The values to which the function still
+    refers then stay in memory, so that each value is one object, as in a list.
     """
 
     # The number of frames loaded so far, by all groups. It shows that a task is making progress.
@@ -62,9 +75,9 @@ class LargeGroup(Sequence[Any]):
         # Hash of the loaded frame's pickle, to detect mutation. None if its values cannot change.
         self.hash: int | None = None
 
-        # The first value of each evicted frame, and its hash. It detects a function that mutates a
-        # value after its frame was evicted.
-        self.samples: dict[int, tuple[list[Any], int]] = {}
+        # The held values of evicted frames, and the number of such frames that starts a sweep.
+        self.held: dict[int, Held] = {}
+        self.sweep_at = MIN_SWEEP
         self.files: list[IO[bytes]] = []
 
         # The file, offset and length of each frame. `counts` has each frame's number of values, or
@@ -103,23 +116,79 @@ class LargeGroup(Sequence[Any]):
             unwritten = unwritten[written:]
         return place
 
-    def keep_changes(self) -> None:
-        """Writes the loaded frame back if its values were mutated.
+    @property  # type: ignore[misc]
+    def __class__(self) -> type:
+        """Lets `isinstance(values, list)` hold for a group of any size."""
+        return list
 
-        Called before the frame is evicted.
-        """
-        if self.loaded_number is None or self.hash is None:
+    def write_frame(self, n: int, data: bytes) -> None:
+        frame = marshal.dumps([data], MARSHAL_VERSION)
+        self.frames[n] = self.append_to_file(frame)
+
+    def read_frame(self, n: int) -> list[Any]:
+        file, offset, length = self.frames[n]
+        frame = b""
+        while len(frame) < length:
+            chunk = os.pread(file.fileno(), length - len(frame), offset + len(frame))
+            if not chunk:
+                raise UserError("the stored values of a large group were cut short")
+            frame += chunk
+        return list(unpacked(tags.loads(frame)))
+
+    def evict(self) -> None:
+        """Frees the loaded frame, after writing it back if its values were mutated."""
+        n = self.loaded_number
+        old_hash = self.hash
+        # A loop that is still in this frame keeps the old list, and so holds all of its values.
+        values = list(self.values)
+        self.loaded_number = None
+        self.values = []
+        self.hash = None
+        if n is None or old_hash is None:
             return
-        data = pickle_of(self.values)
-        if data is None:
-            warn(LOST_CHANGE)
-        elif hash(data) != self.hash:
-            frame = marshal.dumps([data], MARSHAL_VERSION)
-            self.frames[self.loaded_number] = self.append_to_file(frame)
 
-        sample = self.values[:1]
-        sample_hash = hash(pickle_of(sample))
-        self.samples[self.loaded_number] = (sample, sample_hash)
+        indexes = list(range(len(values)))
+        data = pickle_of(values)
+        if data is None:
+            self.held[n] = Held(indexes, values, hash=None)
+            return
+
+        if hash(data) != old_hash:
+            self.write_frame(n, data)
+        self.keep_held(n, indexes, values)
+
+    def keep_held(self, n: int, indexes: list[int], values: list[Any]) -> None:
+        """Keeps those of these values of frame n to which the function refers."""
+        positions = sorted(held_indexes(values))
+        if positions:
+            kept = [values[position] for position in positions]
+            self.held[n] = Held([indexes[position] for position in positions], kept, hash_of(kept))
+
+    def save_held(self, n: int) -> bool:
+        """Writes the changes of the held values into frame n. Returns False if that fails."""
+        held = self.held[n]
+        if held.hash is not None and hash_of(held.values) == held.hash:
+            return True
+
+        data = pickle_of(self.with_held(n))
+        if data is not None:
+            self.write_frame(n, data)
+        return data is not None
+
+    def with_held(self, n: int) -> list[Any]:
+        values = self.read_frame(n)
+        if n in self.held:
+            for index, value in zip(self.held[n].indexes, self.held[n].values):
+                values[index] = value
+        return values
+
+    def sweep(self) -> None:
+        """Frees the held values that the function has dropped meanwhile."""
+        for n in list(self.held):
+            if self.save_held(n):
+                indexes, values, _ = self.held.pop(n)
+                self.keep_held(n, indexes, values)
+        self.sweep_at = max(MIN_SWEEP, 2 * len(self.held))
 
     def is_large(self) -> bool:
         return sum(length for _, _, length in self.frames) > LARGE
@@ -137,27 +206,17 @@ class LargeGroup(Sequence[Any]):
         if self.loaded_number == n:
             return self.values
 
-        self.keep_changes()
-        if n in self.samples:
-            sample, sample_hash = self.samples[n]
-            if hash(pickle_of(sample)) != sample_hash:
-                warn(LOST_CHANGE)
+        self.evict()
+        if len(self.held) >= self.sweep_at:
+            self.sweep()
 
-        file, offset, length = self.frames[n]
-        frame = b""
-        while len(frame) < length:
-            chunk = os.pread(file.fileno(), length - len(frame), offset + len(frame))
-            if not chunk:
-                raise UserError("the stored values of a large group were cut short")
-            frame += chunk
+        self.values = self.with_held(n)
+        if n in self.held:
+            # If its held values have changed, the frame must be written back in any case.
+            _, values, old_hash = self.held.pop(n)
+            is_saved = old_hash is not None and hash_of(values) == old_hash
+            self.hash = hash(pickle_of(self.values) if is_saved else None)
 
-        # Free the previous values before decoding the new ones.
-        self.loaded_number = None
-        self.values = []
-        self.hash = None
-
-        pieces = tags.loads(frame)
-        self.values = list(unpacked(pieces))
         self.loaded_number = n
         self.counts[n] = len(self.values)
         LargeGroup.frames_loaded += 1

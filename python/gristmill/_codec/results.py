@@ -1,4 +1,4 @@
-"""Converts the return value of a batch function to records.
+"""Converts what a function over batches returns or yields to records.
 
 A table or a list is wrapped in `Whole` instead of being split.
 """
@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Mapping
 from datetime import datetime
+from types import GeneratorType
 from typing import TYPE_CHECKING, Any, Iterable, Iterator
 
 from gristmill._codec import arrow, libraries, origins, series
@@ -25,36 +26,59 @@ from gristmill._codec.tables import (
     records_of,
 )
 from gristmill._codec.types import is_record
-from gristmill._script.user_warnings import warn
 from gristmill._script.values import IMMUTABLE, shown
 
 if TYPE_CHECKING:
     import pyarrow as pa
 
-RECORDS = IMMUTABLE | {dict, list, tuple}
+# The types of yielded items that are always one record.
+RECORDS = IMMUTABLE | {tuple}
 
 
 def results_of_group(format_: str, batch: Any, result: Any) -> Iterable[Any]:
-    """Like `results_of_batch`, but a Series with named cells is one row, as in `groupby.apply` of
-    pandas.
-    """
+    """Like `results_of_batch`, but the result may also be the one record that sums the group up."""
     if type(result) is list:
         return (Whole(result),)
 
     if series.has_named_cells(result):
         result = [series.as_row(result)]
-    elif format_ != "list" and resembles_one_record(result):
-        warn(
-            "each item of a tuple that map_groups returns is a record; for one record, return "
-            "[record]"
-        )
+    elif is_summary(result):
+        result = [result]
     return results_of_batch(format_, column=None, batch=batch, result=result)
 
 
-def resembles_one_record(result: Any) -> bool:
+def is_summary(result: Any) -> bool:
+    if isinstance(result, Mapping):
+        return bool(result) and not any(map(is_column, result.values()))
     if type(result) is not tuple:
-        return False
-    return not all(isinstance(item, (dict, tuple)) for item in result)
+        return result is not None and is_single(result)
+
+    if result and all(type(item) is tuple for item in result):
+        raise ambiguous_tuple(result)
+    return not are_batch_items(result)
+
+
+def is_single(value: Any) -> bool:
+    """Whether a value is a scalar or a record, and so has no items that could be records."""
+    if isinstance(value, (str, bytes)) or is_record(value):
+        return True
+    return getattr(value, "ndim", None) == 0 or not (is_iterable(value) or is_table(value))
+
+
+def is_iterable(value: Any) -> bool:
+    return hasattr(type(value), "__iter__") or hasattr(type(value), "__getitem__")
+
+
+def are_batch_items(items: tuple[Any, ...]) -> bool:
+    """Whether a tuple plainly holds several results, and not the cells of one record."""
+    return all(type(item) is tuple or is_record(item) or is_table(item) for item in items)
+
+
+def ambiguous_tuple(result: tuple[Any, ...]) -> TypeError:
+    return TypeError(
+        f"the function returned the tuple {shown(result)}, which may be one record or several; "
+        "for one record, return [record], and for several, return a list of them"
+    )
 
 
 def results_of_batch(format_: str, column: str | None, batch: Any, result: Any) -> Iterable[Any]:
@@ -70,8 +94,7 @@ def results_of_batch(format_: str, column: str | None, batch: Any, result: Any) 
     if isinstance(result, Mapping) and result:
         return (from_mapping(format_, batch, result),)
 
-    is_scalar = result is None or isinstance(result, (str, bytes, int, float))
-    if is_scalar or is_record(result):
+    if is_single(result):
         raise TypeError(
             "a function over batches must return a list of records or a table, not "
             f"{shown(result)}; for one record, return [record]"
@@ -88,8 +111,12 @@ def results_of_batch(format_: str, column: str | None, batch: Any, result: Any) 
         return (Whole(result),)
     if is_table(result):
         return (Whole(materialised(result), schema),)
-    if hasattr(result, "__next__"):
-        return yielded(result, format_, schema)
+    if type(result) is tuple and not are_batch_items(result):
+        raise ambiguous_tuple(result)
+    if is_from_generator_function(result):
+        return yielded(format_, batch, result)
+    if type(result) is tuple or hasattr(result, "__next__"):
+        return computed(format_, batch, result)
     records: Iterator[Any] = iter(records_of(result))
     return records
 
@@ -133,23 +160,77 @@ def from_mapping(format_: str, batch: Any, columns: Mapping[Any, Any]) -> Whole:
     return Whole(table)
 
 
-def yielded(results: Iterator[Any], format_: str, schema: pa.Schema | None) -> Iterator[Any]:
-    """Converts the items of a generator, which may be records or tables."""
-    for item in results:
-        if type(item) not in RECORDS and is_table(item):
-            item = Whole(materialised(item), schema)
-        elif format_ == "numpy" and is_dict_of_arrays(item):
-            warn(
-                "a dictionary of arrays that map_batches yields is one record; for a batch, "
-                "return it, or yield pyarrow.table(...)"
+def is_from_generator_function(result: Any) -> bool:
+    return type(result) is GeneratorType and result.gi_code.co_name != "<genexpr>"
+
+
+def yielded(format_: str, batch: Any, items: Iterator[Any]) -> Iterator[Any]:
+    """Converts what a function yields. A batch means the same as if it were returned."""
+    for item in items:
+        if type(item) in RECORDS:
+            yield item
+        elif is_yielded_batch(format_, item):
+            yield from results_of_batch(format_, None, batch, item)
+        elif series.has_named_cells(item):
+            yield series.as_row(item)
+        else:
+            yield item
+
+
+def is_yielded_batch(format_: str, item: Any) -> bool:
+    if type(item) is dict or isinstance(item, Mapping):
+        has_columns = are_columns(item)
+        if has_columns and format_ == "list":
+            raise TypeError(
+                f"the function yielded the dictionary {shown(item)}, which may be one record or "
+                "the columns of a batch; yield [record], or pyarrow.table(columns)"
             )
-        yield item
+        return has_columns
+
+    if type(item) is list or is_table(item):
+        return True
+    if is_typed_column(item):
+        return not series.has_named_cells(item)
+
+    if is_array(item) and item.ndim:
+        raise TypeError(
+            "the function yielded an array, which may be one record or a batch; "
+            "yield [array] for one record, or list(array) for a record of each item"
+        )
+    return False
 
 
-def is_dict_of_arrays(item: Any) -> bool:
-    if type(item) is not dict or not item:
-        return False
-    return all(getattr(value, "ndim", 0) for value in item.values())
+def is_typed_column(value: Any) -> bool:
+    """Whether a value is a Series of pandas or Polars, or an array of pyarrow."""
+    cls = type(value)
+    return series.is_series(value) or hasattr(cls, "to_arrow") or hasattr(cls, "to_pylist")
+
+
+def computed(format_: str, batch: Any, items: Iterable[Any]) -> Iterator[Any]:
+    """Converts the items of a comprehension or a similar iterator.
+
+    As in a returned list, an item that is a list is one record.
+    """
+    for item in items:
+        if type(item) in RECORDS or type(item) is list:
+            yield item
+        elif isinstance(item, Mapping):
+            is_batch = format_ != "list" and are_columns(item)
+            yield from_mapping(format_, batch, item) if is_batch else item
+        elif is_table(item):
+            yield from results_of_batch(format_, None, batch, item)
+        else:
+            yield item
+
+
+def are_columns(mapping: Mapping[Any, Any]) -> bool:
+    """Whether each value of a mapping is a named column. A table or a record in it is a cell."""
+    for name, value in mapping.items():
+        if type(value) in IMMUTABLE or not isinstance(name, str):
+            return False
+        if not is_column(value) or is_table(value) or is_record(value):
+            return False
+    return bool(mapping)
 
 
 def unwrapped(name: object, column: Any) -> Any:

@@ -10,7 +10,8 @@ import sys
 import traceback
 import types
 import warnings
-from typing import Any, Callable, Iterator
+from difflib import SequenceMatcher
+from typing import Any, Callable
 
 from gristmill._job_file import operators, shadowed_builtins, steps
 from gristmill._operators.base import Operator
@@ -18,6 +19,9 @@ from gristmill._operators.chains import Chain, Work
 from gristmill._script.failures import UserError
 from gristmill._task.shuffle import Grouping
 from gristmill._task.task import Description
+
+# A name of six letters reaches this if one letter is wrong.
+MIN_RESEMBLANCE = 0.8
 
 
 class Job:
@@ -68,7 +72,7 @@ class Job:
                 raise UserError(error) from None
         else:
             self.find_functions(module, name)
-            self.notes += [f"{name} {mistake}" for mistake in reduce_mistakes(source, self.reduce)]
+            check_reduce(name, source, self.reduce)
 
         shadowed_builtins.reveal(vars(module))
         setup = self.find(module, "setup")
@@ -202,36 +206,39 @@ def is_annotation_error(error: Exception, source: bytes, file: str) -> bool:
     return False
 
 
-def reduce_mistakes(source: bytes, reduce: object) -> Iterator[str]:
-    """Yields notes about mistakes with `reduce` that silently change a job's output: a missing
+def check_reduce(file_name: str, source: bytes, reduce: object) -> None:
+    """Refuses the mistakes with `reduce` that would silently change a job's output: a missing
     return, or a misspelt name.
     """
     with warnings.catch_warnings():
         # Suppress syntax warnings. Compiling the file has already printed them.
         warnings.simplefilter("ignore")
-        statements = ast.parse(source).body
+        tree = ast.parse(source)
 
-    for function in statements:
-        if not isinstance(function, ast.FunctionDef):
+    used_names = {node.id for node in ast.walk(tree) if isinstance(node, ast.Name)}
+    for function in tree.body:
+        if not isinstance(function, ast.FunctionDef) or function.decorator_list:
             continue
 
         if function.name == "reduce" and not has_result(function):
-            yield "has no return or yield in reduce, so the job writes nothing"
-        elif not reduce and resembles_reduce(function.name):
-            yield (
-                f"has {function.name} but no function reduce, so the output of map is written as "
-                "it is"
+            raise UserError(
+                f"{file_name} has no return or yield in reduce, so the job would write nothing; "
+                "if you mean that, end it with `return None`"
+            )
+        if not reduce and function.name not in used_names and resembles_reduce(function.name):
+            raise UserError(
+                f"{file_name} has {function.name} but no function reduce, and nothing calls it; "
+                "rename it to reduce, or remove it"
             )
 
 
 def resembles_reduce(name: str) -> bool:
-    different_letters = set(name.lower()) ^ set("reduce")
-    length_difference = abs(len(name) - len("reduce"))
-    return length_difference <= 1 and len(different_letters) <= 1
+    return SequenceMatcher(None, name.lower(), "reduce").ratio() >= MIN_RESEMBLANCE
 
 
 def has_result(function: ast.FunctionDef) -> bool:
-    return any(gives_value(node) for node in ast.walk(function))
+    is_stub = isinstance(function.body[-1], (ast.Pass, ast.Raise))
+    return is_stub or any(gives_value(node) for node in ast.walk(function))
 
 
 def gives_value(node: ast.AST) -> bool:

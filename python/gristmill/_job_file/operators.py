@@ -9,13 +9,15 @@ from typing import Any, Iterator, NamedTuple
 
 from gristmill._calls.copies import restored, snapshot
 from gristmill._calls.function import halves
+from gristmill._codec.detached import all_detached
 from gristmill._codec.tables import as_arrow, is_table
 from gristmill._codec.types import is_record
+from gristmill._job_file.steps import first_parameter
 from gristmill._operators.base import Each, Operator
 from gristmill._operators.groups import joined
 from gristmill._script.masking import masked
 from gristmill._task.output import field
-from gristmill._task.pairs import SCALARS, pairs_of, records_or_pairs, with_key
+from gristmill._task.pairs import SCALARS, is_keyed, pairs_of, records_or_pairs
 from gristmill._task.writer import Record, Records, UserFunction
 
 # Maximum characters of the exception in the reason for skipping a record.
@@ -97,7 +99,7 @@ class Map(Calling):
         function = self.function
         try:
             result = function(key, value)
-            return list(result) if hasattr(result, "__next__") else result
+            return list(all_detached(result)) if hasattr(result, "__next__") else result
         except MemoryError:
             raise
         except Exception as error:
@@ -121,7 +123,7 @@ class MapAndShuffle(Map):
             self.task.position.count = 0
             records = self.task.position.track(values)
             keyed_records = zip(repeat(self.task.description.name), records)
-            pairs = list(super().apply(keyed_records))
+            pairs = list(all_detached(super().apply(keyed_records)))
 
             groups = self.shuffle(pairs) or ()
             for key, group in pairs_of(groups, "shuffle_function"):
@@ -169,7 +171,7 @@ class MapBatch(Calling):
             copy = restored(snapshot(values))
             result = self.call(copy)
             if hasattr(result, "__next__"):
-                result = list(result)
+                result = list(all_detached(result))
         except MemoryError:
             raise
         except Exception as error:
@@ -204,6 +206,9 @@ class Reduce(Calling):
     A result that is not a pair gets that key.
     """
 
+    def begin(self) -> None:
+        self.key_name = first_parameter(self.function)
+
     def apply(self, calls: Records) -> Iterator[Record]:
         function = self.function
         position = self.task.position
@@ -222,8 +227,10 @@ class Reduce(Calling):
                         yield item
                     elif takes_records and (is_record(item) or is_table(item)):
                         yield from self.setting.pairs([item], "reduce")
+                    elif is_keyed(item, key, self.key_name):
+                        yield item
                     else:
-                        yield with_key(key, item)
+                        yield key, item
 
 
 class Combinations(Each):

@@ -171,6 +171,13 @@ def signature_of(function: Callable[..., Any]) -> inspect.Signature:
     return inspect.signature(function)
 
 
+def first_parameter(function: Callable[..., Any]) -> str | None:
+    try:
+        return next(iter(signature_of(function).parameters), None)
+    except (TypeError, ValueError):
+        return None
+
+
 def takes(function: Callable[..., Any], count: int) -> bool:
     """Whether a function can be called with this many arguments.
 

@@ -10,12 +10,13 @@ from __future__ import annotations
 import operator
 import random
 from itertools import chain, compress, count, starmap
+from types import GeneratorType
 from typing import Any, Iterator, Sequence
 
 from gristmill._calls.awaiting import READY, awaited
 from gristmill._calls.function import as_pair
+from gristmill._codec.flat_results import COLLECTIONS, RECORD_TYPES, items_of, records_in
 from gristmill._codec.keys import check_order, is_hashable
-from gristmill._codec.tables import ITERABLES, items_of
 from gristmill._operators.base import Beginning, Each, Operator, fields_needed
 from gristmill._script.subscripts import Proof, proof_of
 from gristmill._script.values import PLAIN
@@ -140,11 +141,18 @@ class FlatMap(Mapping):
 
     def apply(self, records: Records) -> Iterator[Record]:
         function = self.function
-        iterables = ITERABLES
+        collections = COLLECTIONS
+        record_types = RECORD_TYPES
         for record in records:
             result = function(record)
-            if type(result) in iterables:
+            if type(result) in collections:
                 yield from result
+            elif type(result) is GeneratorType:
+                for item in result:
+                    if type(item) in record_types:
+                        yield item
+                    else:
+                        yield from records_in(item)
             elif type(result) in READY:
                 yield from items_of(result)
             else:

@@ -16,9 +16,9 @@ from collections import deque
 from itertools import islice, takewhile
 from typing import Any, Iterable, Iterator, Sequence
 
-from gristmill._calls.copies import restored, snapshot
 from gristmill._codec import arrow
 from gristmill._codec.cells import are_same, estimated_bytes
+from gristmill._codec.detached import detached
 from gristmill._operators.base import Beginning, Operator
 from gristmill._operators.ends import WithKeys
 from gristmill._script.failures import Forwarded, UserError
@@ -370,7 +370,7 @@ class Close(Operator):
         for name in names:
             cell = row.get(name)
             if type(cell) not in IMMUTABLE:
-                row[name] = restored(snapshot(cell))
+                row[name] = detached(cell)
             self.bytes += estimated_bytes(cell)
         if self.bytes > VIEW_BYTES:
             self.send()

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping, Set
 from itertools import repeat
-from typing import Any, Iterator
+from typing import Any, Iterable, Iterator
 
+from gristmill._codec.detached import all_detached
 from gristmill._codec.tables import Whole, is_table, materialised, rows_of
-from gristmill._codec.types import is_named_tuple, is_record
+from gristmill._codec.types import built_in, is_named_tuple, is_record
 from gristmill._script.failures import UserError
-from gristmill._script.user_warnings import note
 from gristmill._script.values import PLAIN, shown
 
 # Return types that always mean a single value.
@@ -27,9 +27,9 @@ def pairs_of(result: Any, function_name: str) -> Any:
         holds_two_pairs = all(isinstance(item, (tuple, list)) and len(item) == 2 for item in result)
         if not holds_two_pairs:
             return (result,)
-        note(
-            f"returns a tuple of two pairs from {function_name}, which is ambiguous and was taken "
-            "for two pairs; for one pair write `yield key, value`, and for two return a list"
+        raise UserError(
+            f"{function_name} returned {shown(result)}, which may be one pair or two; "
+            "for one pair write `yield key, value`, and for two return a list"
         )
 
     if isinstance(result, (list, tuple)) and result:
@@ -75,8 +75,7 @@ def records_or_pairs(result: Any, function_name: str, keeps_tables: bool) -> Ite
 
     for item in pairs_of(result, function_name):
         if type(item) is dict:
-            # Copy the row, because the function may mutate it before it is sent.
-            yield None, item.copy()
+            yield None, item
         elif type(item) is tuple:
             yield item
         elif is_record(item):
@@ -94,16 +93,18 @@ def is_pair(result: object) -> bool:
     return isinstance(result, tuple) and len(result) == 2
 
 
-def with_key(key: Any, item: Any) -> Any:
+def is_keyed(item: Any, key: Any, key_name: str | None) -> bool:
+    """Whether a result of `reduce` is a pair. `key_name` is the function's name for its key.
+
+    A named tuple is a value, unless its first field stands for the key.
+    """
     if not is_pair(item):
-        return key, item
-    if is_named_tuple(item) and not is_same(item[0], key):
-        note(
-            f"gives a named tuple of two fields, {type(item).__name__}, which was taken for a "
-            "pair, so that its first field replaces the key; write `yield key, value` to keep the "
-            "key, or give a plain tuple"
-        )
-    return item
+        return False
+    if not is_named_tuple(item) or item._fields[0] in ("key", key_name):
+        return True
+
+    # Python shares small numbers, so a number may be the key's object by chance.
+    return item[0] is key and not isinstance(key, (int, float, type(None)))
 
 
 def is_same(value: Any, key: Any) -> bool:
@@ -126,21 +127,21 @@ def is_same(value: Any, key: Any) -> bool:
 def combined_values(key: Any, values: list[Any], result: Any) -> Iterator[Any]:
     """Converts the result of `combine` to values of the key.
 
-    The result may contain bare values, or (key, value) pairs. If the values are themselves pairs,
-    an item is treated as (key, value) only if it consists of the key and another pair.
+    A list or a set has several values, unless the values are such collections themselves. The
+    result may contain bare values, or (key, value) pairs. If the values are themselves pairs, an
+    item is treated as (key, value) only if it consists of the key and another pair.
     """
     if result is None:
         return
 
     values_are_pairs = is_pair(values[0])
-    if isinstance(result, COLLECTIONS) and not isinstance(values[0], COLLECTIONS):
-        note(
-            f"returns a {type(result).__name__} from combine, which was taken for one value, "
-            "although map yields no collections; for several values write `yield from`"
-        )
+    items: Iterable[Any] = (result,)
+    if hasattr(result, "__next__"):
+        items = all_detached(result)
+    elif isinstance(result, COLLECTIONS):
+        if not any(isinstance(value, COLLECTIONS) for value in values):
+            items = result if isinstance(result, list) else built_in(result)
 
-    is_iterator = hasattr(result, "__next__")
-    items = result if is_iterator else (result,)
     for item in items:
         if not is_pair(item):
             yield item

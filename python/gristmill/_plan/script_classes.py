@@ -1,0 +1,83 @@
+"""Pickles what cloudpickle would change about the script's classes and the values in them.
+
+These pickles call only Python and cloudpickle, so that workers of any release can load them.
+"""
+
+from __future__ import annotations
+
+import enum
+import functools
+import sys
+from typing import Any
+
+from gristmill._codec.detached import is_marker
+from gristmill._plan.captures import is_imported_anew
+from gristmill._script.modules import namespace_of
+from gristmill._script.references import is_module
+
+
+class Call:
+    """Calls a function when it is unpickled."""
+
+    def __init__(self, function: Any, *arguments: Any) -> None:
+        self.reduction = function, arguments
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return self.reduction
+
+
+def completed(value: Any, reduction: Any) -> Any:
+    """Improves on `reduction`, which cloudpickle's `reducer_override` has returned for a value."""
+    if reduction is NotImplemented:
+        if type(value) is functools.cached_property:
+            # Before Python 3.12 it has a lock, which cannot be pickled.
+            return type(value), (value.func,), {"attrname": value.attrname}
+        return reference_to(value) if is_marker(value) else reduction
+
+    builder = getattr(reduction[0], "__name__", "")
+    if builder == "_make_skeleton_enum":
+        return with_members(value, reduction)
+    if builder == "_make_skeleton_class" and vars(value).get("__slots__"):
+        # Slots take effect only if the class has them when it is made.
+        _, _, _, first_attributes, *_ = reduction[1]
+        first_attributes["__slots__"] = value.__slots__
+    return reduction
+
+
+def reference_to(marker: object) -> Any:
+    """Names a module's marker, such as `dataclasses.MISSING`, because code compares it with `is`.
+
+    Any other object is left to pickle.
+    """
+    modules: list[Any]
+    if type(marker) is object:
+        # The module that has made it is not known, and has usually been imported first.
+        modules = list(sys.modules.values())
+    else:
+        modules = [sys.modules.get(type(marker).__module__)]
+
+    for module in modules:
+        if not is_module(module):
+            continue
+        for name, value in list(namespace_of(module).items()):
+            if value is marker and is_imported_anew(module):
+                return getattr, (module, name)
+    return NotImplemented
+
+
+def with_members(cls: type[enum.Enum], reduction: Any) -> Any:
+    """Adds an enum's aliases, and the attributes that its constructor has given to each member."""
+    build, arguments, (attributes, _), *rest = reduction
+    _, _, _, members, *_ = arguments
+
+    assignments = []
+    for name, member in cls.__members__.items():
+        members[name] = member.value
+        attributes.pop(name, None)
+        for attribute, value in vars(member).items():
+            is_enums_own = attribute.startswith("_") and attribute.endswith("_")
+            if not is_enums_own:
+                assignments.append(Call(setattr, Call(getattr, cls, name), attribute, value))
+
+    # cloudpickle ignores the second part of a class's state, once that is unpickled.
+    return (build, arguments, (attributes, assignments), *rest)
