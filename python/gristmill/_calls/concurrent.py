@@ -27,6 +27,7 @@ from gristmill._calls.copies import HELD_BYTES, Changes, Held, packed, unpacked
 from gristmill._calls.function import FLAT, Function, halves
 from gristmill._calls.outcomes import REPLY_BYTES, Item, Piece
 from gristmill._calls.service import TRIAL_RECORDS, Gate, Service
+from gristmill._codec.detached import detached
 from gristmill._script import process
 from gristmill._script.context import CALL, Scope
 from gristmill._script.failures import UserError
@@ -495,13 +496,12 @@ class Concurrent:
         if type(returned) is not AsyncGeneratorType:
             return pack_all(self.results_of(record, returned))
         if not self.is_flat:
-            items = [item async for item in returned]
+            items = [detached(item) async for item in returned]
             return pack_all(self.results_of(record, items))
 
         results = Held()
         async for item in returned:
-            single_item = iter((item,))
-            for result in self.results_of(record, single_item):
+            for result in self.results_of(record, yielding(item)):
                 results.add(packed(result))
         return as_list_if_small(results)
 
@@ -521,6 +521,11 @@ class Concurrent:
             return returned, results, None
         except BaseException as error:
             return None, None, error
+
+
+def yielding(item: Record) -> Iterator[Record]:
+    """An item of an async generator must mean what it would mean in a plain one."""
+    yield item
 
 
 def pack_all(results: Records) -> Iterable[bytes]:

@@ -14,9 +14,10 @@ from gristmill._calls import row_results
 from gristmill._calls.rates import Rate
 from gristmill._calls.responses import status_of
 from gristmill._codec.batches import formatted
+from gristmill._codec.flat_results import items_of
 from gristmill._codec.results import results_of_batch, results_of_group
 from gristmill._codec.schemas import Columns, as_received, formatted_with
-from gristmill._codec.tables import fields_of, items_of, missing_column
+from gristmill._codec.tables import fields_of, missing_column
 from gristmill._script.failures import UserError
 from gristmill._script.subscripts import Proof, proof_of
 from gristmill._script.values import shown

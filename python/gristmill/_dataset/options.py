@@ -15,6 +15,7 @@ from gristmill._dataset.declarations import columns_returned, names_read
 from gristmill._dataset.keywords import Keywords
 from gristmill._dataset.service_options import with_service_options
 from gristmill._plan.captures import FunctionCapture, is_async
+from gristmill._plan.class_arguments import check_arguments, has_callable_instances
 from gristmill._plan.nodes import Call
 
 # Default number of calls in flight per machine for an async function.
@@ -135,12 +136,6 @@ DEFAULTS = {
 takes_options = Keywords(Options, DEFAULTS)
 
 
-def has_callable_instances(function: Any) -> bool:
-    if not isinstance(function, type):
-        return False
-    return any("__call__" in vars(base) for base in function.__mro__)
-
-
 def arguments_in(options: Options) -> tuple[tuple[Any, ...], dict[str, Any]]:
     args = options.get("args")
     kwargs = options.get("kwargs")
@@ -160,19 +155,9 @@ def is_built(function: Any, options: Options) -> bool:
             "for a function, use functools.partial"
         )
 
-    if not is_class:
-        return False
-
-    try:
-        args, kwargs = arguments_in(options)
-        inspect.signature(function).bind(*args, **kwargs)
-        return True
-    except (TypeError, ValueError) as error:
-        if has_arguments and isinstance(error, TypeError):
-            raise TypeError(
-                f"{function.__name__} does not take these args and kwargs: {error}"
-            ) from None
-        return has_arguments
+    if is_class:
+        check_arguments(function, *arguments_in(options))
+    return is_class
 
 
 def check_options(options: Mapping[str, Any]) -> None:

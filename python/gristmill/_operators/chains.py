@@ -24,6 +24,7 @@ from gristmill._codec.batches import Empty
 from gristmill._operators.base import Each, Operator, fields_needed
 from gristmill._operators.batches import columns_for
 from gristmill._operators.flows import StageCount
+from gristmill._operators.handover import Copying, positions_of_copies
 from gristmill._script import process
 from gristmill._script.context import Skip
 from gristmill._script.subscripts import Proof
@@ -192,7 +193,10 @@ def fused(operators: Sequence[Each], records: Records) -> Records:
 
 def chained(chain: Chain, task: Task, out: Writer) -> Writer:
     """Builds the chain that writes to `out`, and returns its first link."""
+    gets_copies = set(positions_of_copies(chain.operators, out))
     for positions in reversed(stages(chain.operators)):
+        if positions[-1] + 1 in gets_copies:
+            out = Copying(out)
         out = start_stage(chain, positions, task, out)
     return out
 

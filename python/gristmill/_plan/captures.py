@@ -12,6 +12,7 @@ import sys
 import types
 from typing import Any, Callable, Iterable
 
+from gristmill._plan.class_arguments import check_class
 from gristmill._script import generators
 from gristmill._script.bytecode import cells_of, is_imported, names_in, operands
 from gristmill._script.modules import is_installed
@@ -220,6 +221,7 @@ class FunctionCapture:
     def __init__(self, function: Any, method: str, may_await: bool = False) -> None:
         if not callable(function):
             raise TypeError(f"expected a function, not {function!r}")
+        check_class(function, method, builds_classes=may_await)
         if is_async(function) and not may_await:
             raise TypeError(f"{method} cannot take an async function: {AWAIT}")
 

@@ -19,7 +19,7 @@ from typing import IO, Any, Sequence
 import cloudpickle
 
 from gristmill._codec import classes
-from gristmill._plan import unsendable
+from gristmill._plan import script_classes, unsendable
 from gristmill._plan.captures import is_by_name
 from gristmill._script import generators, off_path
 from gristmill._script.modules import loaded_user_modules
@@ -113,6 +113,13 @@ def pickled(value: Any) -> bytes:
     return file.getvalue()
 
 
+class FaithfulPickler(Pickler):
+    """For plans. The bytes of a plain `Pickler` identify saved calls, and so must not change."""
+
+    def reducer_override(self, value: Any) -> Any:
+        return script_classes.completed(value, super().reducer_override(value))
+
+
 class HasIdentity(Exception):
     """Raised if a value holds objects that compare by identity.
 
@@ -120,7 +127,7 @@ class HasIdentity(Exception):
     """
 
 
-class LargePickler(Pickler):
+class LargePickler(FaithfulPickler):
     def reducer_override(self, value: Any) -> Any:
         hash_method: Any = type(value).__hash__
         compares_by_identity = hash_method is object.__hash__
@@ -129,7 +136,7 @@ class LargePickler(Pickler):
         return super().reducer_override(value)
 
 
-class PlanPickler(Pickler):
+class PlanPickler(FaithfulPickler):
     """Pickles large values to separate files, so that a worker that already has one does not fetch
     it again.
     """
