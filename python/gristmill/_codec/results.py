@@ -11,7 +11,7 @@ from datetime import datetime
 from types import GeneratorType
 from typing import TYPE_CHECKING, Any, Iterable, Iterator
 
-from gristmill._codec import arrow, libraries, origins, series
+from gristmill._codec import arrow, libraries, series
 from gristmill._codec.cells import as_array, is_array
 from gristmill._codec.inference import arrow_column
 from gristmill._codec.nearest import as_list, as_rows
@@ -19,6 +19,7 @@ from gristmill._codec.tables import (
     Unsettled,
     Whole,
     as_dicts,
+    cells_of_polars,
     columns_of,
     fields_of,
     is_table,
@@ -123,10 +124,8 @@ def results_of_batch(format_: str, column: str | None, batch: Any, result: Any) 
 
 def schema_to_restore(format_: str, batch: Any) -> pa.Schema | None:
     """The fields of a batch that have lost something on their way to a function."""
-    if type(batch) is list:
+    if type(batch) is list or format_ in ("list", "pyarrow"):
         return None
-    if format_ in ("list", "pyarrow"):
-        return origins.file_columns(batch.schema)
     return batch.schema
 
 
@@ -152,11 +151,6 @@ def arrays_to_restore(format_: str, batch: Any) -> pa.RecordBatch | None:
 
 def from_mapping(format_: str, batch: Any, columns: Mapping[Any, Any]) -> Whole:
     table = from_columns(columns, arrays_to_restore(format_, batch))
-    like = schema_to_restore(format_, batch)
-    if type(table) is Unsettled:
-        table = table._replace(batch=origins.inherited(like, table.batch))
-    elif type(table) is not list:
-        table = origins.inherited(like, table)
     return Whole(table)
 
 
@@ -308,8 +302,10 @@ def from_columns(columns: Mapping[Any, Any], like: pa.RecordBatch | None) -> Any
 
 def values_of(column: Any) -> list[Any]:
     """Converts a column to a list. The rows of a matrix stay arrays."""
-    if series.is_series(column):
+    if series.is_series(column) or series.is_pandas_array(column):
         return series.cells_of(column)
+    if hasattr(column, "to_arrow") and hasattr(column, "to_list"):
+        return cells_of_polars(column)
     if hasattr(column, "to_pylist"):
         return as_list(column)
     if is_array(column):
@@ -358,9 +354,8 @@ def table_with_column(format_: str, batch: pa.RecordBatch, name: str, result: An
     column = libraries.from_array(name, result, original)
 
     new, cells = libraries.unsettled({name: column})
-    if like is not None and format_ not in ("list", "pyarrow"):
+    if like is not None:
         new = libraries.with_fields_of(like, new)
-    new = origins.inherited(like, new)
 
     index = batch.schema.get_field_index(name)
     if index < 0:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Iterable, Iterator, Sequence
 from gristmill._calls.awaiting import awaited
 from gristmill._calls.function import Function
 from gristmill._codec import arrow, libraries, schemas
-from gristmill._codec.batches import Empty, Rebatcher, exact_rows, formatted
+from gristmill._codec.batches import Empty, Rebatcher, formatted
 from gristmill._codec.casts import cast, typed_column
 from gristmill._codec.cells import is_array
 from gristmill._codec.schemas import Columns
@@ -216,7 +216,7 @@ class Groups(Batches):
         if group is None:
             group = []
             for piece in pieces:
-                group.extend(exact_rows(piece))
+                group.extend(formatted(piece, "list"))
         self.call_each([group])
 
     def flush(self) -> None:
