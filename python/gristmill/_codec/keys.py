@@ -366,6 +366,15 @@ def frozen(record: Any) -> Any:
     return record
 
 
+def as_tuples(key: Any) -> Any:
+    """Converts nested values to a key, like `write` in tags.rs."""
+    if isinstance(key, dict):
+        return tuple((name, as_tuples(key[name])) for name in sorted(key))
+    if isinstance(key, (list, tuple)):
+        return tuple(map(as_tuples, key))
+    return key
+
+
 def is_hashable(value: Any) -> bool:
     try:
         hash(value)

@@ -14,14 +14,15 @@ from gristmill._client.record_table import RecordTable
 from gristmill._client.user_tracebacks import CallingFunctions, without_our_frames
 from gristmill._codec import arrow, tables
 from gristmill._dataset.arguments import Names, at_least, column_names, key_names, optional_capture
-from gristmill._dataset.base import Base, T, as_tables, with_columns
+from gristmill._dataset.base import Base, T, as_tables
 from gristmill._dataset.known_columns import known_columns
 from gristmill._dataset.totals import Wanted, aggregate_of, without_rows
-from gristmill._operators import batches, combine, each, ends, limits, ordering, sums
+from gristmill._operators import addition, batches, combine, each, ends, limits, ordering, sums
 from gristmill._operators.base import Operator
 from gristmill._plan.captures import FunctionCapture
 from gristmill._plan.graph import UNKEYED
 from gristmill._plan.nodes import Aggregate, ByKey, Node, Transform
+from gristmill._plan.orders import Ranked
 from gristmill._plan.schema import as_arrow_schema
 
 if TYPE_CHECKING:
@@ -37,11 +38,11 @@ class Actions(Base[T]):
         *sink: Operator,
         capture: FunctionCapture | None = None,
         take: int | None = None,
-        columns: Sequence[str] = (),
+        ranked_by: Sequence[str] = (),
     ) -> Iterator[Any]:
-        """`columns` are those that the sink names."""
+        """With `ranked_by`, the sink gets pairs of the key of these columns and the row."""
         action = self._action(capture)
-        node = with_columns(self._node, columns)
+        node = self._node.then(Ranked((), names=ranked_by)) if ranked_by else self._node
         stored = self._run(action, *sink, UNKEYED, take=take, node=node)
         return stored.values()
 
@@ -148,10 +149,10 @@ class Actions(Base[T]):
         f: Callable[[Any, Any], Any],
         capture: FunctionCapture | None,
         *before: Operator,
-        columns: Sequence[str] = (),
+        ranked_by: Sequence[str] = (),
     ) -> Any:
         summary = combine.Summary(partial(combine.reduced, f))
-        partial_results = self._results(*before, summary, capture=capture, columns=columns)
+        partial_results = self._results(*before, summary, capture=capture, ranked_by=ranked_by)
         results = not_empty(list(partial_results), name)
         with CallingFunctions():
             return functools.reduce(f, results)
@@ -162,15 +163,11 @@ class Actions(Base[T]):
         if key is None:
             return self._reduce(name, choose, capture=None)
 
-        function, before = ranking(key)
-        _, record = self._reduce(
-            name,
-            partial(combine.by_first, choose),
-            FunctionCapture(function, name),
-            *before,
-            each.Keyed(function),
-            columns=names_of(key),
-        )
+        choose_pair = partial(combine.by_first, choose)
+        if callable(key):
+            _, record = self._reduce(name, choose_pair, FunctionCapture(key, name), each.Keyed(key))
+        else:
+            _, record = self._reduce(name, choose_pair, capture=None, ranked_by=key_names(key))
         return record
 
     @without_our_frames
@@ -279,7 +276,7 @@ class Actions(Base[T]):
             return self._total("mean", column)
 
         totals = not_empty(self._sums(counts=True), "mean")
-        return totals[sums.SUM] / totals[sums.COUNT]
+        return addition.divided(totals[sums.SUM], totals[sums.COUNT])
 
     @without_our_frames
     def top(self, n: int, key: Callable[[T], Any] | Names = None) -> list[T]:
@@ -288,25 +285,26 @@ class Actions(Base[T]):
         Args:
             n: The number of records.
             key: What is compared: the result of a function, a column, or a list of columns. By
-                default the record itself. Rows with `None` in such a column are left out.
+                default the record itself. Columns have the order of `sort_by`, and rows with `None`
+                in one of them are left out.
 
         Examples:
             >>> gm.from_list([("ann", 5), ("bo", 2), ("cy", 7)]).top(2, key=lambda pair: pair[1])
             [('cy', 7), ('ann', 5)]
         """
-        function = None
-        before: list[Operator] = []
-        if key is not None:
-            function, before = ranking(key)
-
-        n = at_least(0, n, "n")
-        largest = partial(ordering.largest, n, function)
-        drop_keys = each.Map(operator.itemgetter(1))
-        sink = (*before, combine.Summary(largest), drop_keys)
+        names = names_of(key)
+        function: Callable[[Any], Any] | None = key if callable(key) else None
         capture = optional_capture(function, "top")
-        candidates = list(self._results(*sink, capture=capture, columns=names_of(key)))
+        if names:
+            function = operator.itemgetter(0)
+
+        largest = partial(ordering.largest, at_least(0, n, "n"), function)
+        drop_keys = each.Map(operator.itemgetter(1))
+        sink = (combine.Summary(largest), drop_keys)
+        candidates = list(self._results(*sink, capture=capture, ranked_by=names))
         with CallingFunctions():
-            return [record for _, record in largest([], candidates)]
+            best = [record for _, record in largest([], candidates)]
+        return [row for _, row in best] if names else best
 
     def _batches(self, columns: Sequence[str] | None) -> Results:
         require_arrow()
@@ -380,17 +378,6 @@ class Actions(Base[T]):
 
 def names_of(key: Callable[[Any], Any] | Names) -> list[str]:
     return [] if key is None or callable(key) else key_names(key)
-
-
-def ranking(key: Callable[[Any], Any] | Names) -> tuple[Callable[[Any], Any], list[Operator]]:
-    """Returns the key function for `key`, which may be a function or column names, and the
-    operators that must run before it.
-    """
-    if callable(key):
-        return key, []
-
-    names = key_names(key)
-    return operator.itemgetter(*names), [each.Complete(names)]
 
 
 def arrow_sink(stacks: bool | None = None) -> Operator:

@@ -15,7 +15,6 @@ from gristmill._codec.types import TAG_MARK
 from gristmill._operators.base import Each, Operator
 from gristmill._operators.columns import require
 from gristmill._operators.each import RowOperator
-from gristmill._operators.ends import as_tuples
 from gristmill._task.views import Row, View
 from gristmill._task.writer import Record, Records, UserFunction
 
@@ -133,7 +132,7 @@ def plain_key(key: Any) -> Any:
         return key
 
     classes: set[type] = set()
-    plain = keys.sortable(as_tuples(key), [], classes)
+    plain = keys.sortable(keys.as_tuples(key), [], classes)
     for cls in classes:
         keys.refuse_custom_equality(cls)
     return plain

@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Any, Iterable, Iterator, Sequence
 
 from gristmill._codec.cells import as_numbers, packable, survive_round_trip
-from gristmill._codec.keys import class_with_custom_order, encode_key, is_hashable
+from gristmill._codec.keys import as_tuples, class_with_custom_order, encode_key, is_hashable
 from gristmill._codec.nearest import as_rows
 from gristmill._codec.tables import as_row, missing_column
 from gristmill._codec.tags import with_tags
@@ -154,15 +154,6 @@ class ByColumns(End):
             if not is_hashable(key):
                 key = as_tuples(key)
             yield key, record
-
-
-def as_tuples(key: Any) -> Any:
-    """Converts nested values to a key, like `write` in tags.rs."""
-    if isinstance(key, dict):
-        return tuple((name, as_tuples(key[name])) for name in sorted(key))
-    if isinstance(key, (list, tuple)):
-        return tuple(map(as_tuples, key))
-    return key
 
 
 class AsRows(End):

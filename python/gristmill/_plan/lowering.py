@@ -6,7 +6,7 @@ rows have gets the same operators as if nothing were known.
 
 from __future__ import annotations
 
-from typing import Any, Callable, Container, Iterable, Mapping
+from typing import Any, Callable, Container, Iterable, Mapping, Sequence
 
 from gristmill._codec import arrow, keys
 from gristmill._codec.schemas import OF_TABLE, Columns, declared_in
@@ -19,17 +19,28 @@ from gristmill._operators import (
     each,
     ends,
     groups,
-    joins,
     limits,
+    readings,
 )
 from gristmill._operators.base import Operator
 from gristmill._operators.totals import Totals
-from gristmill._plan import narrow_groups, nodes, physical, reshaping, totals
+from gristmill._plan import (
+    joining,
+    matching,
+    narrow_groups,
+    nodes,
+    orders,
+    physical,
+    reshaping,
+    totals,
+)
 from gristmill._plan.graph import VALUES, Flow, Step
 from gristmill._plan.inference import reader_of
+from gristmill._plan.inspection import Inspector
 from gristmill._plan.jobs import limited_sort
 from gristmill._plan.nodes import Key, Node, Schema, nodes_of
-from gristmill._plan.schema import Depth, Resolver, may_hide_columns, suffixed_names
+from gristmill._plan.origins import unites_sources
+from gristmill._plan.schema import Depth, Resolver, may_hide_columns
 
 NOT_STRICT = "to allow that, add strict=False"
 # The operator of each method, for a function without options.
@@ -45,6 +56,7 @@ class Lowering:
     def __init__(self, resolver: Resolver, read_to_the_end: Container[Node]) -> None:
         """Only for the nodes in `read_to_the_end` may a whole source be read for its columns."""
         self.resolver = resolver
+        self.inspector = Inspector(resolver)
         self.read_to_the_end = read_to_the_end
         # In the current job: the sort of which only some records are needed, with their number.
         self.limits: dict[Node, int] = {}
@@ -70,6 +82,10 @@ class Lowering:
             inputs = [flows[input_] for input_ in node.inputs]
             flows[node] = lower(self, node.operation, node, *inputs)
         return flows[last]
+
+    def schema_of_cache(self, node: Node) -> Schema:
+        """The schema that is kept with a node's records, once its inputs are forgotten."""
+        return orders.with_orders(self.inspector, node, self.resolver.to_keep(node))
 
     # Sources.
 
@@ -215,19 +231,54 @@ class Lowering:
     def sort(self, sort: nodes.Sort, node: Node, flow: Flow) -> Flow:
         key = sort.key
         if key.names:
-            keyed = self.by_columns("order", key.names, node, flow)
+            keyed = self.in_order_of(key.names, node, flow)
         else:
             function = key.capture.function if key.capture else combine.same
             keyed = Flow(flow, (each.SortKeyed(function),), key.capture)
         return ordered(keyed, sort.descends, self.limits.get(node))
 
+    def in_order_of(self, names: list[str], node: Node, flow: Flow) -> Flow:
+        """Gives each record the key by which these columns sort it."""
+        (input_,) = node.inputs
+        flow, needs_keys = self.with_keys(names, input_, flow)
+        found = orders.orders_of(self.inspector, input_, names)
+        found.require(names)
+        if found.readings:
+            return Flow(flow, (readings.KeyedByMeaning(names, found.readings, needs_keys),))
+        return by_columns("order", names, needs_keys, flow, found.doubted)
+
+    def ranked(self, ranked: orders.Ranked, node: Node, flow: Flow) -> Flow:
+        (input_,) = node.inputs
+        names = list(ranked.names)
+        flow, needs_keys = self.with_keys(names, input_, flow)
+        found = orders.orders_of(self.inspector, input_, names, has_checks=False)
+        found.require(names)
+        return Flow(flow, (readings.RankedByMeaning(names, found.readings, needs_keys),))
+
+    def with_one_type(self, names: Iterable[str], node: Node, flow: Flow) -> Flow:
+        """Gives one type to each of these key columns of a node, if the parts of a union differ."""
+        for name in dict.fromkeys(names):
+            reading = matching.common_reading(self.inspector, node, name)
+            if reading:
+                flow = Flow(flow, (readings.Meaning(name, name, reading),))
+        return flow
+
     def distinct(self, distinct: nodes.Distinct, node: Node, flow: Flow) -> Flow:
         key = distinct.key
+        (input_,) = node.inputs
+        if key.names:
+            flow = self.with_one_type(key.names, input_, flow)
+        elif not key.capture and unites_sources(input_):
+            known = self.resolver.schema_of(input_, Depth.SAMPLE).columns
+            names = [name for name, column in known.items() if not column.may_be_absent]
+            flow = self.with_one_type(names, input_, flow)
+
         if flow.is_table and not (key.capture or key.names):
             key = self.key_of_whole_rows(node)
 
         if key.names:
-            pairs = self.by_columns("keys", key.names, node, flow)
+            flow, needs_keys = self.with_keys(key.names, input_, flow)
+            pairs = by_columns("keys", key.names, needs_keys, flow)
         else:
             function = key.capture.function if key.capture else keys.frozen
             keyed = Flow(flow, (each.Keyed(function),), key.capture)
@@ -253,18 +304,13 @@ class Lowering:
             return Flow(flow, (each.Keyed(key.capture.function),), key.capture)
 
         assert key.names, "a group has a key"
-        return self.by_columns("groups", key.names, node, flow)
-
-    def by_columns(self, end: str, names: list[str], node: Node, flow: Flow) -> Flow:
-        """Gives each record the key of these columns."""
-        flow, needs_keys = self.with_keys(names, node.inputs[0], flow)
-        route = {end: names}
-
-        # A plan stores only the positional arguments of an operator.
-        tuple_columns = ()
-        if needs_keys:
-            return Flow(flow, (ends.ByColumns(route, tuple_columns, names),))
-        return Flow(flow, (ends.ByColumns(route, tuple_columns, names, needs_keys),))
+        (input_,) = node.inputs
+        flow, needs_keys = self.with_keys(key.names, input_, flow)
+        flow = self.with_one_type(key.names, input_, flow)
+        found = orders.orders_of(self.inspector, input_, key.names)
+        if found.readings:
+            return Flow(flow, (readings.GroupedByMeaning(key.names, found.readings, needs_keys),))
+        return by_columns("groups", key.names, needs_keys, flow, found.doubted)
 
     def with_keys(self, names: list[str], node: Node, flow: Flow) -> tuple[Flow, bool]:
         """Prepares a flow for a shuffle by these columns. Also returns whether a row that lacks one
@@ -281,12 +327,36 @@ class Lowering:
         return flow, False
 
     def aggregate(self, aggregate: nodes.Aggregate, node: Node, flow: Flow) -> Flow:
+        (input_,) = node.inputs
+        schema = self.resolver.with_names(input_, totals.columns_read(aggregate))
+        flow = self.with_one_type(compared_names(aggregate), input_, flow)
+        totalling = orders.totalling_of(self.inspector, aggregate, input_)
+        if totalling.before:
+            sources = [operator.source for operator in totalling.before]
+            flow = filled(flow, may_be_absent(sources, schema.columns))
+            flow = Flow(flow, tuple(totalling.before))
+
+        flow = self.totalled(totalling.aggregate, totalling.doubted, schema, node, flow)
+        if totalling.after:
+            flow = Flow(flow, tuple(totalling.after))
+        if not totalling.key_readings:
+            return flow
+
+        needs_keys = True
+        keyed = readings.KeyedByMeaning(aggregate.keys, totalling.key_readings, needs_keys)
+        return ordered(Flow(flow, (keyed,)))
+
+    def totalled(
+        self, aggregate: nodes.Aggregate, doubted: list[str], schema: Schema, node: Node, flow: Flow
+    ) -> Flow:
+        """`schema` is that of the input."""
         names = totals.columns_read(aggregate)
-        schema = self.resolver.with_names(node.inputs[0], names)
         optional = may_be_absent(names, schema.columns)
         untyped = totals.untyped_names(aggregate, schema) if flow.is_table else []
         description = totals.description_of(aggregate, optional, untyped)
-        partials = Flow(flow, (Totals(description),))
+        operator = Totals(description)
+        operator.doubted_columns = doubted
+        partials = Flow(flow, (operator,))
 
         if any(total.function == "count_distinct" for total in aggregate.totals):
             merging = physical.Merging(totals=description, is_last=False, types=None)
@@ -318,29 +388,10 @@ class Lowering:
         reduced.capture = operation.reduce_capture
         return reduced
 
-    def join_pairs(self, join: nodes.JoinPairs, _: Node, *sides: Flow) -> Flow:
-        broadcast = None if join.how == "full" else join.how
-        return Flow(Step(name_of_join(join.how), sides, groups.Join(join.how), broadcast))
-
-    def join_rows(self, join: nodes.JoinRows, node: Node, left: Flow, right: Flow) -> Flow:
-        left_node, right_node = node.inputs
-        left_schema = self.resolver.schema_of(left_node, Depth.ALL)
-        right_schema = self.resolver.schema_of(right_node, Depth.ALL)
-        left, needs_left_keys = self.with_keys(join.left_keys, left_node, left)
-        right, needs_right_keys = self.with_keys(join.right_keys, right_node, right)
-
-        left_side = joins.Side.of(join.left_keys, needs_left_keys, unseen_names(left_schema))
-        right_side = joins.Side.of(join.right_keys, needs_right_keys, unseen_names(right_schema))
-        sides = (Flow(left, (left_side,)), Flow(right, (right_side,)))
-
-        check_suffixed(suffixed_names(join, left_schema, right_schema), left_schema, right_schema)
-        merge = merge_for(join, left_schema, right_schema)
-        step = Step(name_of_join(join.how), sides, merge, merge.broadcast())
-        return Flow(step, (VALUES,), is_table=left.is_table or right.is_table)
-
 
 METHODS: dict[type[nodes.Operation], Callable[..., Flow]] = {
     **reshaping.METHODS,
+    **joining.METHODS,
     nodes.ReadFiles: Lowering.read_files,
     nodes.ReadStored: Lowering.read_stored,
     nodes.ReadDataset: Lowering.read_dataset,
@@ -364,8 +415,7 @@ METHODS: dict[type[nodes.Operation], Callable[..., Flow]] = {
     nodes.SortByFolder: Lowering.sort_by_folder,
     nodes.Union: Lowering.union,
     nodes.ByKey: Lowering.by_key,
-    nodes.JoinPairs: Lowering.join_pairs,
-    nodes.JoinRows: Lowering.join_rows,
+    orders.Ranked: Lowering.ranked,
 }
 
 
@@ -396,35 +446,25 @@ def filled(flow: Flow, names: list[str]) -> Flow:
     return Flow(flow, (columns.Fill(names),)) if names else flow
 
 
-def unseen_names(schema: Schema) -> list[str]:
-    """The names that a side of a join must announce, because its rows may not show them all."""
-    if any(column.varies() or not column.fields for column in schema.columns.values()):
-        return list(schema.columns)
-    return []
+def compared_names(aggregate: nodes.Aggregate) -> list[str]:
+    """The columns whose cells are tested for equality."""
+    counted = [total.column for total in aggregate.totals if total.function == "count_distinct"]
+    return [*aggregate.keys, *filter(None, counted)]
 
 
-def merge_for(join: nodes.JoinRows, left: Schema, right: Schema) -> joins.JoinRows:
-    contested = suffixed_names(join, left, right) if right.is_closed else left.columns
-    rare_names = may_be_absent(contested, left.columns)
-    arguments = (join.how, join.left_keys, join.right_keys, join.suffix)
-    if left.is_closed and not rare_names:
-        # Workers of earlier releases can run this.
-        return joins.JoinRows(*arguments)
-    return joins.JoinRows(*arguments, rare_names, not left.is_closed)
-
-
-def check_suffixed(suffixed: dict[str, str], left: Schema, right: Schema) -> None:
-    for name in suffixed.values():
-        is_taken = name in left.columns or (name in right.columns and name not in suffixed)
-        if is_taken:
-            raise ValueError(
-                f"the join would give a row two columns {name!r}; "
-                "rename one, or choose another suffix"
-            )
-
-
-def name_of_join(how: str) -> str:
-    return "join" if how == "inner" else f"{how}_join"
+def by_columns(
+    end: str, names: list[str], needs_keys: bool, flow: Flow, doubted: Sequence[str] = ()
+) -> Flow:
+    """Gives each record the key of these columns. For `doubted`, see `Operator.doubted_columns`."""
+    route = {end: names}
+    # A plan stores only the positional arguments of an operator.
+    tuple_columns = ()
+    if needs_keys:
+        operator = ends.ByColumns(route, tuple_columns, names)
+    else:
+        operator = ends.ByColumns(route, tuple_columns, names, needs_keys)
+    operator.doubted_columns = doubted
+    return Flow(flow, (operator,))
 
 
 def by_key(name: str, pairs: Flow, reduce: Callable[..., Any]) -> Flow:

@@ -6,7 +6,7 @@ and all else is in runners/src/python/plan.
 
 from __future__ import annotations
 
-from typing import Any, Literal, Sequence, Sequence, TypedDict
+from typing import Any, Literal, Sequence, TypedDict
 
 from gristmill._operators.base import Operator
 
@@ -55,6 +55,7 @@ class Route(TypedDict, total=False):
     needed: object
     doubted_columns: list[str]
     trusts_keys: bool
+    keeps_tasks: bool
 
 
 def doubts_in(chain: Sequence[Operator]) -> Route:

@@ -1,4 +1,4 @@
-"""Lowers `explode`, `unnest`, `cast`, `with_row_index`, `random_split`, and semi and anti joins.
+"""Lowers `explode`, `unnest`, `cast`, `with_row_index` and `random_split`.
 
 Each function is an entry of `lowering.METHODS`.
 """
@@ -8,18 +8,14 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Callable
 
 from gristmill._codec.schemas import Column, Columns, declared_in
-from gristmill._operators import choosing, columns, joins, numbering, reshaping
-from gristmill._operators.base import Operator
+from gristmill._operators import choosing, columns, numbering, reshaping
 from gristmill._plan import nodes
-from gristmill._plan.graph import VALUES, Flow, Step, stored_in
+from gristmill._plan.graph import Flow, stored_in
 from gristmill._plan.nodes import Node
 from gristmill._plan.reshaped import columns_within
 
 if TYPE_CHECKING:
     from gristmill._plan.lowering import Lowering
-
-# Begins the names that the right side's keys have within a semi or anti join.
-RIGHT_KEY = "gristmill.right_key_"
 
 
 def explode(lowering: Lowering, operation: nodes.Explode, node: Node, flow: Flow) -> Flow:
@@ -90,35 +86,6 @@ def split_by_key(lowering: Lowering, split: nodes.SplitByKey, node: Node, flow: 
     return Flow(flow, (choosing.SplitByColumns(key.names, absent, split.seed, split.hashes),))
 
 
-def semi_join(
-    lowering: Lowering, join: nodes.SemiJoin, node: Node, left: Flow, right: Flow
-) -> Flow:
-    """Joins with the right side's distinct keys, under names that no left column has."""
-    left, needs_keys = lowering.with_keys(join.left_keys, node.inputs[0], left)
-    left = Flow(left, (joins.Side.of(join.left_keys, needs_keys, columns=()),))
-
-    keys = [f"{RIGHT_KEY}{n}" for n in range(len(join.right_keys))]
-    is_strict = False
-    rename = columns.Rename(dict(zip(join.right_keys, keys)), is_strict)
-    right = Flow(right, (unlabelled(rename),))
-    right = Flow(right, (joins.Side.of(keys, needs_keys=True, columns=keys),))
-
-    how = "left" if join.is_anti else "inner"
-    merge = joins.JoinRows(how, join.left_keys, keys, "_right")
-    name = "anti_join" if join.is_anti else "semi_join"
-    step = Step(name, (left, right), merge, merge.broadcast())
-    flow = Flow(step, (VALUES,), is_table=left.is_table)
-    if join.is_anti:
-        flow = Flow(flow, (choosing.Unmatched(keys[0]),))
-    return Flow(flow, (unlabelled(columns.Drop(keys, is_strict)),))
-
-
-def unlabelled(operator: Operator) -> Operator:
-    """Hides an operator from `explain`, because the user has not asked for it."""
-    operator.label = ""
-    return operator
-
-
 METHODS: dict[type[nodes.Operation], Callable[..., Flow]] = {
     nodes.Explode: explode,
     nodes.Unnest: unnest,
@@ -127,5 +94,4 @@ METHODS: dict[type[nodes.Operation], Callable[..., Flow]] = {
     nodes.RowIndex: row_index,
     nodes.SplitByNumber: split_by_number,
     nodes.SplitByKey: split_by_key,
-    nodes.SemiJoin: semi_join,
 }

@@ -13,6 +13,7 @@ from typing import Any
 from gristmill._calls.function import Function
 from gristmill._codec import classes, keys
 from gristmill._codec.conversions import Target
+from gristmill._codec.readings import Reading
 from gristmill._codec.schemas import Column
 from gristmill._connectors import files, fragments, sink
 from gristmill._operators import (
@@ -29,10 +30,12 @@ from gristmill._operators import (
     limits,
     numbering,
     ordering,
+    readings,
     reshaping,
     saved_tables,
     skipped,
     sums,
+    surveys,
     totals,
     views,
 )
@@ -130,6 +133,18 @@ OPERATORS = (
     declared.DeclaredBatches,
     declared.Conform,
     saved_tables.SavedTables,
+    readings.KeyedByMeaning,
+    readings.GroupedByMeaning,
+    readings.RankedByMeaning,
+    readings.Meaning,
+    readings.MatchingKey,
+    readings.Candidate,
+    readings.Winner,
+    readings.SharedKey,
+    surveys.Texts,
+    surveys.FittingReadings,
+    surveys.KeyKinds,
+    surveys.Dictionaries,
 )
 # Functions that are passed to operators as arguments.
 ARGUMENTS = (
@@ -152,6 +167,7 @@ ARGUMENTS = (
     Target,
     Function,
     Column,
+    Reading,
 )
 # Objects that pickled user functions may reference, besides the package's public names.
 USED_BY_FUNCTIONS = (

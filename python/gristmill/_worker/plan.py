@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 # Increment `VERSION` when plans may contain something that earlier releases do not know. `OLDEST`
 # is the oldest version that still runs.
-VERSION = 13
+VERSION = 14
 OLDEST = 5
 # The version of a plan that uses nothing newer, so that workers of earlier releases can run it.
 USUAL = 8
