@@ -9,12 +9,11 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Callable, Iterator
 
-from gristmill._calls.copies import restored, snapshot
 from gristmill._calls.function import Function
 from gristmill._codec import arrow, schemas
 from gristmill._codec.batches import formatted
-from gristmill._codec.casts import cast, typed_column
 from gristmill._codec.cells import INT64
+from gristmill._codec.declared_columns import declared_cast, declared_column
 from gristmill._codec.nearest import as_list
 from gristmill._codec.schemas import Columns
 from gristmill._codec.tables import fields_of
@@ -54,7 +53,7 @@ def converter_for(field: pa.Field) -> Callable[[Any], Any]:
         if type(value) is python_type and (python_type is not int or value in INT64):
             return value
 
-        (cell,) = as_list(typed_column(field, [value]))
+        (cell,) = as_list(declared_column(field, [value]))
         return cell
 
     return convert
@@ -117,6 +116,12 @@ class DeclaredBatches(Declared):
     takes_tables = True
     gives_tables = True
 
+    def begin(self) -> None:
+        super().begin()
+        # In an inferred table, each dictionary would get the keys of all others.
+        parts = (part for field in self.fields.values() for part in arrow.types_in(field.type))
+        self.keeps_rows = "map" in map(arrow.name_of, parts)
+
     def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
         import pyarrow
 
@@ -126,8 +131,8 @@ class DeclaredBatches(Declared):
             self.check_names(arrays)
 
         for name, field in self.fields.items():
-            fields[name] = field
-            arrays[name] = cast(field, arrays.get(name, pyarrow.nulls(len(batch))))
+            arrays[name] = declared_cast(field, arrays.get(name, pyarrow.nulls(len(batch))))
+            fields[name] = field.with_type(arrays[name].type)
 
         names = list(self.fields if self.is_whole_row else arrays)
         schema = pyarrow.schema([fields[name] for name in names], batch.schema.metadata)
@@ -153,16 +158,15 @@ class Conform(Operator):
         self.has_written = False
 
     def write(self, records: Records) -> None:
-        # A function may use the same object for its next result.
-        snapshots = map(snapshot, records)
+        records = iter(records)
         while True:
-            self.rows.extend(islice(snapshots, ROWS - len(self.rows)))
+            self.rows.extend(islice(records, ROWS - len(self.rows)))
             if len(self.rows) < ROWS:
                 return
             self.send_rows()
 
     def send_rows(self) -> None:
-        rows = list(map(restored, self.rows))
+        rows = self.rows
         self.rows = []
         if not rows:
             return

@@ -47,18 +47,18 @@ fn lines_that_cannot_be_read_back_get_a_note() {
 
 #[test]
 #[ignore = "slow"]
-fn ambiguous_results_are_refused_or_noted() {
+fn ambiguous_results_are_refused() {
     for flag in ["", "--map-only"] {
         for body in ["yield {'a': 1, 'b': 2}", "yield 'no'", "yield {1, 2}", "return [('a', 1), 'no']"] {
             once(&format!("def map(_, line):\n    {body}"), flag).refused("`yield None, value`");
         }
     }
-    assert_eq!(mapped("return ('a', 1), ('b', 2)", "").noted("`yield key, value`"), "a\t1\nb\t2\n");
+    mapped("return ('a', 1), ('b', 2)", "").refused("`yield key, value`");
     assert_eq!(mapped("return ('a', 1, 2), (3, 4)", "").silent(), "[\"a\", 1, 2]\t[3, 4]\n");
-    mapped("yield 'k', 1", "def combine(key, values): return list(values)").noted("`yield from`");
+    assert_eq!(mapped("yield 'k', 1", "def combine(key, values): return list(values)").silent(), "k\t1\n");
     mapped("yield 'k', [1]", "def combine(key, values): return sum(values, [])").silent();
     let named = "Pair = namedtuple('Pair', 'a b')\ndef reduce(key, values): return Pair";
-    assert_eq!(mapped("yield 'k', 1", &format!("{named}(5, 6)")).noted("named tuple of two fields, Pair"), "5\t6\n");
+    assert_eq!(mapped("yield 'k', 1", &format!("{named}(5, 6)")).silent(), "k\t[5, 6]\n");
     assert_eq!(mapped("yield 'k', 1", &format!("{named}(key, 6)")).silent(), "k\t6\n");
 }
 
