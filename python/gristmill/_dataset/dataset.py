@@ -800,8 +800,8 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
     def sum_by_key(self: Dataset[tuple[K, V]]) -> Dataset[tuple[K, V]]:
         """Each key with the sum of its values.
 
-        A sum of floats is rounded only once, as by `math.fsum`. Tuples of numbers are added item by
-        item. Numbers as text are refused.
+        A sum of floats is rounded only once, as by `math.fsum`. Tuples and lists are added item by
+        item. Arrays are added with 64 bits, and integers never wrap. Text is refused.
 
         Examples:
             >>> sorted(gm.from_list([("ann", 5), ("bo", 2), ("ann", 1)]).sum_by_key())
@@ -905,6 +905,9 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         self, key: Callable[[T], Any] | Names = None, *, reverse: bool | Sequence[bool] = False
     ) -> Dataset[T]:
         """The records in sorted order. The sort is stable, and NaN is the greatest number.
+
+        Ordered categories keep their order. A column of CSV without a declared type is ordered as
+        numbers or as dates if all its cells are such.
 
         Args:
             key: A function, a column, or a list of columns. By default the whole record. Columns
@@ -1049,6 +1052,9 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         With `on`, it joins rows into flat rows with the columns of both, and a `None` key matches
         nothing. Without `on`, it joins pairs into `(key, (left, right))`, and `None` matches
         `None`. If one side has at most 64 MiB, it is held in memory and nothing is sorted.
+
+        Keys whose types can never match are refused. But a column of CSV without a declared type
+        is read as the other side's type.
 
         Args:
             other: The right side.

@@ -130,6 +130,7 @@ class Action:
                     elif error._caused_by == "joins_files" and self.joins_files:
                         self.joins_files = False
                     elif doubts_keys(error) and not self.inspects_keys and self.may_add_jobs(last):
+                        print("gristmill: repeating the job, to inspect its keys", file=sys.stderr)
                         self.inspects_keys = True
                     else:
                         raise
@@ -165,7 +166,7 @@ class Action:
             stored.table_versions = table_versions
             read = ReadStored(stored, is_table=flow.is_table)
             if node.is_cached:
-                schema = resolver.to_keep(node)
+                schema = lowering.schema_of_cache(node)
                 node.replace_by(replace(read, schema=schema, hides_files=reads_files(node)))
                 resolver.forget()
                 continue
