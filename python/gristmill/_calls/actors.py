@@ -21,6 +21,7 @@ from gristmill._calls.outcomes import Item, Outcome, Piece, Reply, bytes_of_resu
 from gristmill._calls.runs import Run
 from gristmill._calls.saved import SavedCalls
 from gristmill._calls.service import check_failures
+from gristmill._calls.watch import Watched
 from gristmill._calls.window import (
     CHANGES_SHARED_OBJECT,
     PIECE_BYTES,
@@ -68,8 +69,9 @@ class ActorConfig(NamedTuple):
     local_actors: dict[int, Actor] | None
     # Digest of the class and arguments of each function with `keep`, by function number.
     instances: Mapping[int, str]
-    # Whether the calling program knows verdicts and the option `stateful`. Earlier releases do not.
+    # Whether the calling program knows verdicts. Earlier releases do not.
     has_recent_caller: bool = True
+    watched: Watched = Watched()
 
 
 class Crash(Exception):

@@ -11,21 +11,33 @@ class UserError(Exception):
     # Whether the invalid value is known to come from the current record. If false, it may come from
     # any record of a batch.
     has_record = True
-    # The `Action` attribute that caused the failure, or "". The action retries with that attribute
-    # turned off.
+    # What the action may change to run again, or "". `details` must fit into JSON.
     caused_by = ""
+    details: object = None
 
 
 class Unstorable(UserError):
     """The job failed only because its records were stored between two functions."""
 
-    caused_by = "shares"
+    caused_by = "storing"
 
 
 class FilesShareTask(UserError):
     """The job failed only because several files shared a task."""
 
     caused_by = "joins_files"
+
+
+class KeepsState(UserError):
+    """A function has changed something that it holds, and the user has declared no state."""
+
+    caused_by = "state"
+    has_record = False
+
+    def __init__(self, message: str, changes: list[tuple[int, str, str]]) -> None:
+        """Each change has the number of a function, and the text and variable of a `Path`."""
+        super().__init__(message)
+        self.details = changes
 
 
 class BoundToTask(TypeError):

@@ -1,0 +1,65 @@
+"""Tells which objects of libraries are clients and models, and which are data.
+
+A client or a model changes its pools and caches as it works, but not its answers.
+"""
+
+from __future__ import annotations
+
+from gristmill._script.references import attributes_of, is_user_class
+
+# The packages whose objects are not searched for state.
+WITHOUT_STATE = frozenset(
+    """asyncio concurrent contextvars gristmill http io logging multiprocessing os pathlib re socket
+    sqlite3 ssl subprocess tempfile thread threading typing urllib weakref zoneinfo
+    aiohttp anthropic azure boto3 botocore duckdb fsspec google grpc httpcore httpx litellm openai
+    psycopg psycopg2 pymongo redis requests sqlalchemy urllib3
+    cachetools dateutil diskcache jinja2 joblib loguru pyarrow pydantic_core pytz regex rich
+    tenacity tqdm
+    catboost jax jaxlib keras lightgbm nltk onnxruntime sentence_transformers sentencepiece spacy
+    tensorflow tiktoken tokenizers torch transformers vllm xgboost""".split()
+)
+# An object of any other library is a client if it holds an object of one of these packages.
+CONNECTIONS = frozenset("aiohttp asyncio grpc httpx requests socket ssl urllib3".split())
+CONNECTION_DEPTH = 3
+# The packages of the values that records consist of.
+DATA = frozenset(
+    """PIL array builtins collections datetime decimal fractions numpy pandas pathlib polars pyarrow
+    uuid""".split()
+)
+
+
+def package_of(value: object) -> str:
+    """The top-level package of a library's object, or "" for an object of the user's class."""
+    cls = type(value)
+    if is_user_class(cls):
+        return ""
+    package, _, _ = str(cls.__module__).partition(".")
+    return package.lstrip("_")
+
+
+def is_without_state(value: object) -> bool:
+    package = package_of(value)
+    if package in WITHOUT_STATE:
+        return True
+    return bool(package) and holds_connection(value, CONNECTION_DEPTH)
+
+
+def holds_connection(value: object, depth: int) -> bool:
+    if package_of(value) in CONNECTIONS:
+        return True
+    if not depth:
+        return False
+
+    attributes = list(attributes_of(value).values())
+    return any(holds_connection(attribute, depth - 1) for attribute in attributes)
+
+
+def is_data(value: object) -> bool:
+    if callable(value) or type(value) is object:
+        return False
+    return package_of(value) in DATA
+
+
+def is_cache(attribute: str) -> bool:
+    """Whether this attribute of a library's object is a cache, to judge by its name."""
+    return "cache" in attribute.lower()
