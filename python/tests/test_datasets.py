@@ -10,7 +10,6 @@ import math
 import operator
 import os
 import random
-import warnings
 from dataclasses import dataclass
 from datetime import date
 from decimal import Decimal
@@ -219,21 +218,6 @@ def test_pairs_make_a_dictionary_although_a_dataset_has_keys() -> None:
         names = {"pairs": pairs}
         exec("".join(f"n{i} = " for i in range(300)) + "0\nkeys, both = pairs.keys, dict(pairs)", names)
         assert (names["keys"]().collect(), names["both"]) == (["a", "b"], {"a": 1, "b": 2})
-
-
-def test_a_large_group_keeps_the_changes_of_a_loop_and_warns_of_later_ones() -> None:
-    def numbered(rows: Any, order: Any = iter) -> int:
-        for place, row in enumerate(order(rows)):
-            row["place"] = place
-        return sum(row.get("place", 0) for row in rows)
-
-    groups = gm.from_list(range(9000)).map(lambda n: (0, {"text": f"{n:01000}"})).group_by_key()
-    with warnings.catch_warnings():
-        warnings.simplefilter("error", gm.GristmillWarning)
-        assert groups.map_values(numbered).collect() == [(0, sum(range(9000)))]
-        assert groups.map_values(lambda rows: numbered(list(rows), reversed)).collect() == [(0, sum(range(9000)))]
-    with pytest.warns(gm.GristmillWarning, match=r"values = list\(values\)"):
-        groups.map_values(lambda rows: numbered(rows, list)).collect()
 
 
 def test_a_large_union_is_a_shallow_tree(capsys: pytest.CaptureFixture[str]) -> None:

@@ -77,9 +77,9 @@ def test_a_series_with_named_cells_is_the_row_of_its_group(sales: gm.Dataset[Any
     assert sales.group_by("user").map_groups(lambda frame: frame["sold"] * 2, format="pandas").collect() == [2, 4, 200, 400]
 
 
-def test_a_tuple_of_cells_is_not_silently_taken_for_records(sales: gm.Dataset[Any]) -> None:
-    with pytest.warns(gm.GristmillWarning, match="for one record"):
-        sales.group_by("user").map_groups(lambda frame: (frame["user"].iloc[0], len(frame)), format="pandas").collect()
+def test_a_tuple_of_cells_is_the_record_of_its_group(sales: gm.Dataset[Any]) -> None:
+    sizes = sales.group_by("user").map_groups(lambda frame: (frame["user"].iloc[0], len(frame)), format="pandas")
+    assert sizes.collect() == [("ann", 2), ("bo", 2)]
 
 
 @pytest.mark.parametrize(

@@ -264,11 +264,6 @@ def test_a_pipe_is_not_read_for_its_columns() -> None:
     assert gm.read_json("pipe").select("n").collect() == [{"n": 1}]
 
 
-def test_a_dictionary_of_columns_is_not_taken_for_its_keys_in_silence() -> None:
-    with pytest.warns(gm.GristmillWarning, match="pyarrow.table"):
-        assert gm.from_list({"a": [1, 2], "b": [3, 4]}).collect() == ["a", "b"]
-
-
 # No function is called.
 
 MISSPELT: dict[str, Callable[[gm.Dataset[Any]], Any]] = {

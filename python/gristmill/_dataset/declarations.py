@@ -6,7 +6,7 @@ from typing import Any, Mapping
 
 from gristmill._calls.function import FLAT
 from gristmill._codec import arrow, schemas
-from gristmill._dataset.annotations import TYPE_NAMES, arrow_type
+from gristmill._dataset.annotations import arrow_type
 from gristmill._dataset.arguments import key_names, storable
 
 # The methods whose functions get rows, and those whose functions make rows or a column.

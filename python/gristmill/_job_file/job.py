@@ -10,7 +10,6 @@ import sys
 import traceback
 import types
 import warnings
-from difflib import SequenceMatcher
 from typing import Any, Callable
 
 from gristmill._job_file import operators, shadowed_builtins, steps
@@ -233,6 +232,9 @@ def check_reduce(file_name: str, source: bytes, reduce: object) -> None:
 
 
 def resembles_reduce(name: str) -> bool:
+    # Few files get this far, and the import would slow the start of every interpreter.
+    from difflib import SequenceMatcher
+
     return SequenceMatcher(None, name.lower(), "reduce").ratio() >= MIN_RESEMBLANCE
 
 

@@ -45,6 +45,7 @@ class Batches(Operator):
     """
 
     depends_on_task_boundaries = True
+    holds_records = True
 
     def __init__(
         self, size: int, takes_tables: bool, stacks: bool = False, declared: Columns | None = None

@@ -41,6 +41,7 @@ class Combine(Operator):
     """Reduces the values of each key within a task, before the shuffle."""
 
     depends_on_task_boundaries = True
+    holds_records = True
     label = "combine"
 
     def __init__(self, function: UserFunction) -> None:
@@ -133,6 +134,7 @@ class Summary(Operator):
     """
 
     depends_on_task_boundaries = True
+    holds_records = True
 
     def __init__(self, step: UserFunction) -> None:
         self.step = step

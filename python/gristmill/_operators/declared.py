@@ -148,6 +148,7 @@ class Conform(Operator):
 
     takes_tables = True
     keeps_tables = True
+    holds_records = True
     plan_version = 11
 
     def __init__(self, columns: Columns, is_ordered: bool) -> None:

@@ -58,6 +58,7 @@ class Shuffle(Output):
     """
 
     is_shuffled = True
+    holds_records = True
 
     def __init__(
         self, streams: Streams, position: Position, grouping: Grouping, parts: int

@@ -27,6 +27,8 @@ class Writer:
     keeps_tables = False
     # Whether it is an output that goes to the shuffle.
     is_shuffled = False
+    # Whether it holds the objects of its records while it asks for more. See `handover.py`.
+    holds_records = False
 
     def write(self, records: Records) -> None:
         raise NotImplementedError
