@@ -3,8 +3,8 @@ by their `names`, and user functions.
 
 A plan file holds three pickles. The first is a pair that contains the `versions` header, and all
 releases can read it. The second has the fields of `Caller`. The third has the fields of `Plan`,
-with the plan's classes and random generators. Large captured values are in separate files next to
-the plan, named by their digests.
+with the plan's classes. Large captured values are in separate files next to the plan, named by
+their digests.
 """
 
 from __future__ import annotations
@@ -21,10 +21,11 @@ from typing import IO, TYPE_CHECKING, Any, Mapping, NamedTuple, Sequence
 from gristmill._calls.actors import ActorConfig
 from gristmill._calls.function import Function
 from gristmill._calls.saved import Policy
+from gristmill._calls.watch import Watched
 from gristmill._codec import classes
 from gristmill._operators.base import Operator
 from gristmill._operators.chains import Chain, Identity, Work
-from gristmill._script import generators, logs, off_path, settings, user_warnings, variables
+from gristmill._script import generators, logs, module_values, off_path, settings, user_warnings
 from gristmill._script.failures import UserError
 from gristmill._script.modules import loaded_user_modules
 from gristmill._task.task import Description
@@ -90,8 +91,8 @@ class Caller(NamedTuple):
     settings: dict[str, Any]
     filters: list[tuple[Any, ...]]
     recursion_limit: int
-    # The checksums of the variables that the functions read in the user's modules.
-    variables: dict[tuple[str, str], int]
+    # The fields of each `module_values.Sent`, under the key "sent".
+    variables: dict[str, Any]
     # The levels of its loggers.
     levels: dict[str, int]
 
@@ -112,18 +113,25 @@ class Plan:
         identities: Mapping[str, Mapping[int, Identity]] | None = None,
         retries_failed: bool = False,
         has_recent_caller: bool = True,
+        watched: Mapping[str, Any] | None = None,
     ) -> None:
         """`chains`, `keys` and `identities` are indexed by STEP/SOURCE for a map, and by
         STEP/reduce for the rest.
 
-        For the other arguments, see `ActorConfig` and `Policy`.
+        For the other arguments, see `ActorConfig`, `Policy` and `Watched`.
         """
         self.chains = chains
         self.keys = keys
         self.identities = identities
         self.policy = Policy(retries_failed, counts_calls=identities is not None)
         self.actor_config = ActorConfig(
-            functions, seeds, most_tasks, local_actors, instances or {}, has_recent_caller
+            functions,
+            seeds,
+            most_tasks,
+            local_actors,
+            instances or {},
+            has_recent_caller,
+            Watched(**watched or {}),
         )
 
     def work_of(self, description: Description) -> Work:
@@ -246,12 +254,11 @@ def load(path: str) -> Plan:
         sys.setrecursionlimit(max(caller.recursion_limit, MIN_RECURSION_LIMIT))
 
         plan_folder = os.path.dirname(path)
-        fields, plan_classes, plan_generators = Unpickler(file, plan_folder, names).load()
+        fields, plan_classes = Unpickler(file, plan_folder, names).load()[:2]
 
     classes.register(plan_classes)
     user_warnings.use_filters(caller.filters)
-    module_generators = variables.compare(caller.variables)
-    generators.watch([*plan_generators.values(), *module_generators])
+    module_values.adopt(caller.variables.get("sent", ()))
     has_recent_caller = isinstance(package_version, int) and package_version >= RECENT_CALLER
     return Plan(**converted(fields), has_recent_caller=has_recent_caller)
 
