@@ -144,6 +144,9 @@ TRANSFORMATIONS = {
     ),
     "sum_by_key": Operation(lambda d, _: d.map_values(tenths).sum_by_key(), by_key(math.fsum, tenths), LOSES),
     "sum of integers": Operation(lambda d, _: d.map_values(weight).sum_by_key(), by_key(sum, weight), LOSES),
+    "sum of lists": Operation(
+        lambda d, _: d.map_values(lambda value: [tenths(value), 1]).sum_by_key(), by_key(lambda v: [math.fsum(v), len(v)], tenths), LOSES
+    ),
     "min_by_key": Operation(lambda d, _: d.map_values(weight).min_by_key(), by_key(min, weight), LOSES),
     "max_by_key": Operation(lambda d, _: d.map_values(shown).max_by_key(), by_key(max, shown), LOSES),
     "min_by_key with a key": Operation(lambda d, _: d.min_by_key(ninth), lambda x, _: grouped(x, lambda v: min(v, key=ninth)), LOSES, True),
@@ -227,6 +230,13 @@ class RunningSum:
         return self.total
 
 
+def as_levels(frame: Any) -> Any:
+    import pandas
+
+    levels = pandas.Categorical.from_codes(frame["v"] % 3, ["low", "medium", "high"], ordered=True)
+    return pandas.Series(levels, frame.index)
+
+
 def of_groups(x: Pairs, _: Pairs) -> Pairs:
     return [(k, v) for k, values in sorted(grouped(x, list)) for v in values[-2:]]
 
@@ -276,6 +286,10 @@ OF_ROWS = {
     "groups of Arrow": Operation(lambda d, _: d.group_by("k").map_groups(last_two, format="pyarrow"), of_groups),
     "groups in actors": Operation(lambda d, _: d.group_by("k").map_groups(last_two, format="pyarrow", concurrency=2), of_groups),
     "sort_by": Operation(lambda d, f: d.sort_by(f(lambda row: row["v"] % 10)), by_value),
+    "sort_by categories": Operation(
+        lambda d, _: d.with_column("w", as_levels, format="pandas", size=7).cache().sort_by("w").drop("w"),
+        lambda x, _: sorted(x, key=lambda pair: pair[1] % 3),
+    ),
     "directions": Operation(
         lambda d, _: d.sort_by(["k", "v"], reverse=[True, False]), lambda x, _: sorted(x, key=lambda pair: (-pair[0], pair[1]))
     ),

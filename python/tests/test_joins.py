@@ -108,15 +108,15 @@ def test_an_empty_side_still_has_its_columns() -> None:
 
 
 @pytest.mark.parametrize("form", [list, pa.Table.from_pylist])
-def test_mistakes_are_named(form: Any, capsys: pytest.CaptureFixture[str]) -> None:
+def test_mistakes_are_named(form: Any) -> None:
     data = gm.from_list(form([{"id": 1, "a": 2, "a_right": 3}]))
     with pytest.raises(KeyError, match="column 'key' not found; the columns are 'id'"):
         data.join(data, "key").count()
     with pytest.raises((ValueError, gm.JobError), match="two columns 'a_right'.*another suffix"):
         data.join(data, "id").count()
     for method in (data.join, data.full_join):
-        method(gm.from_list(form([{"id": "1"}])), "id").count()
-        assert "no match between keys of the types number and str" in capsys.readouterr().err
+        with pytest.raises(TypeError, match="their types are int and str"):
+            method(gm.from_list(form([{"id": "1"}])), "id").count()
     for options, message in (({"on": "id", "kind": "left"}, "unknown join option"), ({"left_on": "id"}, "both left_on and right_on")):
         with pytest.raises(TypeError, match=message):
             data.join(data, **options)

@@ -136,12 +136,6 @@ def test_a_table_of_the_script_keeps_its_zone() -> None:
     assert latest.isoformat() == moment.isoformat()
 
 
-def test_an_order_of_categories_is_not_ignored_silently() -> None:
-    levels = pa.DictionaryArray.from_arrays([0, 1], ["low", "high"], ordered=True)
-    with pytest.warns(gm.GristmillWarning, match="not the order of its categories"):
-        assert gm.from_list(pa.table({"level": levels})).agg(most=("level", "max")) == {"most": "low"}
-
-
 def test_a_function_may_give_the_key() -> None:
     rows = gm.from_list([{"key": n} for n in range(5)])
     totals = rows.group_by(lambda row: row["key"] % 2).agg(all=("key", "list"))

@@ -53,6 +53,7 @@ class Fold(Operator):
     """
 
     label = "combine"
+    holds_records = True
 
     def __init__(self, sign: str) -> None:
         self.sign = sign

@@ -7,6 +7,7 @@ user: the results of a function are stored first. `_operators/surveys.py` has th
 from __future__ import annotations
 
 import contextlib
+import operator
 import weakref
 from dataclasses import replace
 from itertools import chain
@@ -30,6 +31,7 @@ from gristmill._plan.schema import Depth, Resolver
 # The rows that are read first, because one of them usually shows that a column is plain text.
 SAMPLE_ROWS = 100
 PLAIN_NUMBERS = "1234.5"
+COMPARISONS = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
 INFER = {"kind": "infer", "format": None, "decimal": ".", "thousands": None}
 
 Readings = Tuple[Reading, ...]
@@ -117,14 +119,14 @@ class Inspector:
         assert self.prober
         return list(self.prober.run(Flow(flow, operators), UNKEYED, take).values())
 
-    def survey(self, origin: Origin, operator: surveys.Survey) -> list[Any] | None:
+    def survey(self, origin: Origin, survey: surveys.Survey) -> list[Any] | None:
         """The items of all tasks' results, or None if the origin cannot be read yet."""
-        key = (origin, type(operator))
+        key = (origin, type(survey))
         if key not in self.surveyed:
             flow = self.flow_of(origin)
             if flow is None:
                 return None
-            results = self.run(narrowed(flow, origin, self.resolver), operator)
+            results = self.run(narrowed(flow, origin, self.resolver), survey)
             self.surveyed[key] = list(chain.from_iterable(results))
         return self.surveyed[key]
 
@@ -263,5 +265,16 @@ def narrowed(flow: Flow, origin: Origin, resolver: Resolver) -> Flow:
     if not isinstance(files, Files) or files.name != "parquet" or origin.name is None:
         return flow
 
-    narrow = replace(files, settings={**files.settings, "columns": [origin.name]})
+    # The program would compare categories as text, and might leave out all rows of a file.
+    filters = [
+        [condition for condition in conditions if not compares_text(condition)]
+        for conditions in files.settings.get("filters") or ()
+    ]
+    settings = {"columns": [origin.name], "filters": filters if all(filters) else []}
+    narrow = replace(files, settings={**files.settings, **settings})
     return replace(flow, source=resolver.sources.completed(nodes.ReadFiles(narrow)))
+
+
+def compares_text(condition: Any) -> bool:
+    _, sign, literals = condition
+    return sign in COMPARISONS and isinstance(literals[0], str)

@@ -34,6 +34,7 @@ from gristmill._plan import (
     reshaping,
     totals,
 )
+from gristmill._plan.category_filters import with_category_filters
 from gristmill._plan.graph import VALUES, Flow, Step
 from gristmill._plan.inference import reader_of
 from gristmill._plan.inspection import Inspector
@@ -91,6 +92,8 @@ class Lowering:
 
     def read_files(self, read: nodes.ReadFiles, _: Node) -> Flow:
         files = self.resolver.sources.completed(read)
+        if files.name == "parquet":
+            files = with_category_filters(self.inspector, read, files)
         if read.decoder:
             return Flow(files, (read.decoder,))
         if files.name == "csv":
@@ -362,7 +365,7 @@ class Lowering:
             merging = physical.Merging(totals=description, is_last=False, types=None)
             partials = Flow(Step("count_distinct", (partials,), merging=merging))
 
-        types = totals.known_types(aggregate, schema, nodes.reads_files(node))
+        types = totals.known_types(aggregate, schema)
         merging = physical.Merging(totals=description, is_last=True, types=types)
         return Flow(Step("agg", (partials,), merging=merging), (VALUES,))
 
