@@ -157,11 +157,19 @@ pub trait Emit<V: Value> {
     /// necessary.
     fn emit(&mut self, key: &[u8], value: V::Ref<'_>);
 
-    /// Emits each of [`Chunk::words`] with the same value. Faster than calling [`Emit::emit`] in a loop.
+    /// Emits each of [`Chunk::words`] with the same value. Faster than calling [`Emit::emit`] in a loop. Returns
+    /// `true` if the search for words has also shown that the chunk is UTF-8.
     #[doc(hidden)]
     #[inline(always)]
-    fn emit_words(&mut self, chunk: &Chunk<'_>, value: V::Ref<'_>) {
+    fn emit_words(&mut self, chunk: &Chunk<'_>, value: V::Ref<'_>) -> bool {
         chunk.words(|word| self.emit(word, value));
+        false
+    }
+
+    /// Whether a bad record is certain to fail the job, so that pairs which were emitted for it do no harm.
+    #[doc(hidden)]
+    fn fails_at_bad_record(&self) -> bool {
+        false
     }
 
     /// Emits each of [`Chunk::tokens`] with the same value. Faster than calling [`Emit::emit`] in a loop.

@@ -116,7 +116,7 @@ static void add(const uint8_t *word, uint32_t len) {
   home[waiting++] = &slots[hash >> (64 - SLOTS_LOG)];
 }
 
-/* A word is a run of ASCII letters and digits, as in `gristmill run wordcount`: which of 16 bytes are in one. */
+/* A word is a run of ASCII letters and digits, as `gristmill run wordcount` finds it in ASCII text: which of 16 bytes are in one. */
 static uint64_t in_words(v128_t bytes) {
   v128_t letters = wasm_i8x16_sub(wasm_v128_or(bytes, wasm_i8x16_splat(32)), wasm_i8x16_splat('a'));
   v128_t digits = wasm_i8x16_sub(bytes, wasm_i8x16_splat('0'));

@@ -112,16 +112,27 @@ fn records(format: Format, text: &[u8]) -> Records<'_> {
     records
 }
 
-/// Compares the words and tokens that each instruction set finds with those found byte by byte.
+/// Compares the words and tokens that each instruction set finds with those found byte by byte. A word
+/// beyond ASCII must be the same for all of them.
 fn check_words(records: &[&[u8]], format: Format, text: &[u8], class: u8) {
     let set = ByteSet::new(|byte| byte % 8 == class % 8);
     let alphanumeric: Records<'_> = records.iter().flat_map(|r| runs(r, |byte| byte.is_ascii_alphanumeric())).collect();
+    let mut expected = alphanumeric;
+    if !text.is_ascii() {
+        expected.clear();
+        for &record in records {
+            // A record of a fixed length is searched character by character.
+            let one_record = Format::Fixed(record.len().max(1));
+            fuzz::chunk(record, one_record, Isa::best()).words(|word| expected.push(word));
+        }
+    }
+
     for isa in Isa::available() {
         let mut words = Vec::new();
         let mut tokens = Vec::new();
         fuzz::chunk(text, format, isa).words(|word| words.push(word));
         fuzz::chunk(text, Format::Whole, isa).tokens(&set, |token| tokens.push(token));
-        assert_eq!(words, alphanumeric, "words, {isa:?}");
+        assert_eq!(words, expected, "words, {isa:?}");
         assert_eq!(tokens, runs(text, |byte| set.contains(byte)), "tokens, {isa:?}");
     }
 }

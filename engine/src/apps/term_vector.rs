@@ -31,12 +31,14 @@ impl App for TermVector {
 
     fn map<E: Emit<Bytes>>(&self, chunk: &Chunk<'_>, out: &mut E) {
         let mut counts: HashMap<Vec<u8>, u64> = HashMap::new();
-        self.words.each(chunk, |word| match counts.get_mut(word) {
-            Some(n) => *n += 1,
-            None => {
-                counts.insert(word.to_vec(), 1);
-            }
-        });
+        for text in super::text::without_bad_text(chunk, out) {
+            self.words.each(&text, |word| match counts.get_mut(word) {
+                Some(n) => *n += 1,
+                None => {
+                    counts.insert(word.to_vec(), 1);
+                }
+            });
+        }
 
         let mut counts: Vec<_> = counts.into_iter().collect();
         counts.sort_unstable();

@@ -1,9 +1,11 @@
 //! Text helpers that several apps share: splitting text into words, and escaping names and text for output. Words are
-//! runs of ASCII letters and digits, or follow Unicode's word boundaries.
+//! runs of letters and digits, or follow Unicode's word boundaries.
 
 use unicode_segmentation::UnicodeSegmentation;
 
-use crate::app::{ByteSet, Chunk, Emit, Fixed};
+use crate::app::{ByteSet, Chunk, Emit, Fixed, Format};
+use crate::codec::charset::check_utf8;
+use crate::value::Value;
 
 /// What counts as a word.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -11,20 +13,26 @@ pub struct Words {
     /// Ignore case: words are turned into lower case
     #[arg(long, short = 'i')]
     pub ignore_case: bool,
-    /// Words are runs of letters, digits and marks of all languages, with apostrophes between letters: "café" and
-    /// "don't" stay whole
+    /// Follow Unicode's word boundaries, which keep an apostrophe between letters: "don't" is one word
     #[arg(long)]
     pub unicode: bool,
 }
 
 impl Words {
-    /// Emits each word of a chunk with the same value.
+    /// Emits each word of a chunk with the same value. A record that is not UTF-8 is a bad record.
     #[inline(always)]
     pub fn emit<V: Fixed>(&self, chunk: &Chunk<'_>, value: V, out: &mut impl Emit<V>) {
-        if self.unicode || self.ignore_case {
-            self.each(chunk, |word| out.emit(word, value));
-        } else {
-            out.emit_words(chunk, value);
+        if self.unicode || self.ignore_case || !out.fails_at_bad_record() {
+            for text in without_bad_text(chunk, out) {
+                self.each(&text, |word| out.emit(word, value));
+            }
+            return;
+        }
+
+        // This saves a pass over the chunk to check it first.
+        let is_utf8 = out.emit_words(chunk, value);
+        if !is_utf8 {
+            without_bad_text(chunk, out);
         }
     }
 
@@ -37,6 +45,10 @@ impl Words {
         } else if ignore_case {
             let mut lower = Vec::new();
             chunk.words(|word| {
+                if !word.is_ascii() {
+                    return f(String::from_utf8_lossy(word).to_lowercase().as_bytes());
+                }
+
                 lower.clear();
                 lower.extend_from_slice(word);
                 lower.make_ascii_lowercase();
@@ -46,6 +58,22 @@ impl Words {
             chunk.words(f);
         }
     }
+}
+
+/// Reports the records that are not UTF-8, whose words would be cut. Returns chunks with the other records.
+pub(super) fn without_bad_text<'c, V: Value>(chunk: &Chunk<'c>, out: &mut impl Emit<V>) -> Vec<Chunk<'c>> {
+    if chunk.format().is_binary() || check_utf8(chunk.bytes()).is_ok() {
+        return vec![*chunk];
+    }
+
+    let mut texts = Vec::new();
+    for record in chunk.records() {
+        match check_utf8(record) {
+            Ok(_) => texts.push(Chunk::new(record, Format::Whole, chunk.input(), chunk.input_name())),
+            Err(error) => out.bad_record(record, error),
+        }
+    }
+    texts
 }
 
 /// The bytes that can occur in a Unicode word: ASCII letters, digits and quotes, and all non-ASCII bytes. Every other
@@ -136,8 +164,8 @@ mod tests {
     #[test]
     fn words_depend_on_case_and_unicode_flags() {
         let text = "Don't \u{c9}t\u{e9} x_1 \u{a0}B2".as_bytes();
-        assert_eq!(words(text, false, false), ["Don", "t", "t", "x", "1", "B2"]);
-        assert_eq!(words(text, true, false), ["don", "t", "t", "x", "1", "b2"]);
+        assert_eq!(words(text, false, false), ["Don", "t", "\u{c9}t\u{e9}", "x", "1", "B2"]);
+        assert_eq!(words(text, true, false), ["don", "t", "\u{e9}t\u{e9}", "x", "1", "b2"]);
         assert_eq!(words(text, false, true), ["Don't", "\u{c9}t\u{e9}", "x", "1", "B2"]);
         assert_eq!(words(text, true, true), ["don't", "\u{e9}t\u{e9}", "x", "1", "b2"]);
         assert_eq!(words(b"ab\xffcd", false, true), ["ab", "cd"]);
@@ -167,6 +195,14 @@ mod tests {
         ] {
             assert_eq!(words(text.as_bytes(), false, true), text.split(' ').collect::<Vec<_>>());
         }
+    }
+
+    #[test]
+    fn words_of_any_language_stay_whole_by_default() {
+        let text = "हिन्दी क्षेत्र ผู้ใหญ่ مُحَمَّد צה״ל cafe\u{301} l·l привет 한국어 می\u{200c}خواهم";
+        assert_eq!(words(text.as_bytes(), false, false), text.split(' ').collect::<Vec<_>>());
+        let punctuated = "“a”—‘b’…c\u{a0}d \u{301}e ❤\u{fe0f} f\u{200d} 中。文";
+        assert_eq!(words(punctuated.as_bytes(), false, false), ["a", "b", "c", "d", "e", "f", "中", "文"]);
     }
 
     #[test]

@@ -6,8 +6,7 @@ use crate::app::{App, Chunk, Emit, Output, Shuffle, Values};
 
 /// Count how often each word occurs
 ///
-/// Words are runs of ASCII letters and digits; with --unicode, words such as "café" stay whole. Prints word, TAB,
-/// count.
+/// Words are runs of letters and digits of any language, such as "café". Prints word, TAB, count.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct WordCount {
     /// What a word is

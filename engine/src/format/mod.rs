@@ -2,15 +2,17 @@
 //! in a chunk, `warnings` collects signs of a misread input, and [`records`] is the format of results between steps.
 //!
 //! A record belongs to the chunk that holds its first byte. Finding a chunk's boundaries needs only the bytes around
-//! its nominal start and end, so any chunk can be read without reading the earlier chunks. For CSV rows and XML
-//! elements, some of the preceding text may be needed too.
+//! its nominal start and end, so any chunk can be read without reading the earlier chunks. For CSV rows and
+//! marks, some of the preceding text may be needed too. Only XML must be read from its start.
 
 #![warn(missing_docs)]
 
 pub mod chunk;
 pub(crate) mod csv;
 pub(crate) mod delimiter;
+pub(crate) mod elements;
 pub(crate) mod json;
+mod letters;
 pub mod records;
 pub(crate) mod separators;
 pub(crate) mod warnings;
@@ -142,6 +144,11 @@ impl Format {
         matches!(self, Self::Csv(_) | Self::Marked(_))
     }
 
+    /// Whether records can be found only by reading an input from its start.
+    pub(crate) fn is_sequential(self) -> bool {
+        matches!(self, Self::Marked(marks) if marks.is_sequential())
+    }
+
     /// Whether records are raw bytes, never text.
     pub(crate) fn is_binary(self) -> bool {
         matches!(self, Self::Fixed(_)) || self == crate::format::records::FORMAT
@@ -227,7 +234,7 @@ impl Format {
             }
             Self::Delimited(delimiter) => delimiter.complete_len(bytes),
             Self::Csv(csv) => csv.complete_len(bytes),
-            Self::Marked(marks) => marks.complete_len(bytes),
+            Self::Marked(marks) => marks.complete_len(bytes, &mut elements::Document::default()),
         }
     }
 

@@ -4,9 +4,11 @@
 //! The mask is computed with SSE2, AVX2 or AVX-512; without them, bytes are tested one by one. One loop collects the
 //! word boundaries of 8 KiB of input, and a second loop then yields the words, so that mispredicted branches in one
 //! loop do not stall the other. No load reads past the slice: the last partial block is copied to a buffer first.
+//! In the class of words, `letters` adds the bytes beyond ASCII to the mask.
 
 use std::mem::MaybeUninit;
 
+use super::letters;
 use crate::mem::isa::Isa;
 
 /// A set of byte values.
@@ -45,7 +47,7 @@ impl ByteSet {
 /// A class of bytes to search for.
 #[derive(Clone, Copy)]
 pub(crate) enum Class<'s> {
-    /// ASCII letters and digits.
+    /// Letters and digits of any script, with their marks.
     Words,
     /// The bytes of a set.
     Set(&'s ByteSet),
@@ -75,7 +77,7 @@ pub(crate) fn runs<'c>(isa: Isa, class: Class<'_>, bytes: &'c [u8], mut f: impl 
 pub(crate) fn batches<'c>(isa: Isa, class: Class<'_>, bytes: &'c [u8], mut f: impl FnMut(Batch<'c, '_>)) -> &'c [u8] {
     let mut edges = Edges::new();
     while edges.find(isa, class, bytes) {
-        f(Batch { bytes: &bytes[edges.base..], runs: edges.runs() });
+        f(Batch { bytes: &bytes[edges.base..], runs: edges.runs(), is_utf8: edges.is_utf8 });
     }
     bytes.get(edges.base..).unwrap_or_default()
 }
@@ -86,6 +88,8 @@ pub(crate) struct Batch<'c, 'e> {
     bytes: &'c [u8],
     /// The start and end offset of each run in `bytes`.
     runs: &'e [[u32; 2]],
+    /// See `Edges::is_utf8`.
+    pub(crate) is_utf8: bool,
 }
 
 impl<'c> Batch<'c, '_> {
@@ -115,18 +119,27 @@ impl<'c> Batch<'c, '_> {
     }
 }
 
-/// Calls `f` with each maximal run of bytes of `class`, of any length. Slow: tests one byte at a time.
+/// Calls `f` with each maximal run of bytes of `class`, of any length. Slow: tests one character at a time.
 pub(crate) fn runs_bytewise<'c>(class: Class<'_>, bytes: &'c [u8], f: &mut dyn FnMut(&'c [u8])) {
-    let member = |byte: &u8| match class {
-        Class::Words => byte.is_ascii_alphanumeric(),
-        Class::Set(set) => set.contains(*byte),
-    };
-    let mut rest = bytes;
-    while let Some(start) = rest.iter().position(member) {
-        let len = rest[start..].iter().position(|byte| !member(byte));
-        let end = len.map_or(rest.len(), |len| start + len);
-        f(&rest[start..end]);
-        rest = &rest[end..];
+    let mut start = 0;
+    let mut at = 0;
+    while let Some(byte) = bytes.get(at) {
+        let (len, is_member) = match class {
+            Class::Words if byte.is_ascii() => (1, byte.is_ascii_alphanumeric()),
+            Class::Words => letters::classify(bytes, at, start < at),
+            Class::Set(set) => (1, set.contains(*byte)),
+        };
+        if !is_member {
+            if start < at {
+                f(&bytes[start..at]);
+            }
+            start = at + len;
+        }
+        at += len;
+    }
+
+    if start < at {
+        f(&bytes[start..]);
     }
 }
 
@@ -147,12 +160,14 @@ struct Edges {
     done: usize,
     /// 1 if the last byte searched belongs to a run, otherwise 0.
     inside: u64,
+    /// In a search for words, whether the bytes searched so far are UTF-8.
+    is_utf8: bool,
 }
 
 impl Edges {
     #[inline(always)]
     fn new() -> Self {
-        Self { found: [MaybeUninit::uninit(); BATCH_BYTES + 128], n: 0, base: 0, done: 0, inside: 0 }
+        Self { found: [MaybeUninit::uninit(); BATCH_BYTES + 128], n: 0, base: 0, done: 0, inside: 0, is_utf8: true }
     }
 
     /// Finds the edges in the next `BATCH_BYTES` bytes. Returns false at the end of `bytes`, or if an unfinished run
@@ -192,7 +207,7 @@ impl Edges {
             #[cfg(target_arch = "x86_64")]
             // SAFETY: as above.
             (Isa::Sse2, Class::Words) => unsafe { x86::words_sse2(self, &(), bytes, end) },
-            (_, Class::Words) => self.find_bytewise(&bytes[..end], |b| b.is_ascii_alphanumeric()),
+            (_, Class::Words) => self.find_words(bytes, end),
             (_, Class::Set(set)) => self.find_bytewise(&bytes[..end], |b| set.contains(b)),
         }
 
@@ -207,6 +222,32 @@ impl Edges {
     #[inline(always)]
     fn has_open_run(&self) -> bool {
         self.n % 2 == 1
+    }
+
+    /// Adds the edges of words up to `end`, in blocks of 64 bytes, without vector instructions.
+    fn find_words(&mut self, bytes: &[u8], end: usize) {
+        for block in bytes[self.done..end].chunks(64) {
+            let mask_of = |member: fn(&u8) -> bool| {
+                block.iter().rev().fold(0u64, |mask, byte| (mask << 1) | u64::from(member(byte)))
+            };
+            let mut mask = mask_of(u8::is_ascii_alphanumeric);
+            if !block.is_ascii() {
+                let others = mask_of(|byte| !byte.is_ascii());
+                let letters = letters::complete_mask(bytes, self.done, mask, others, self.inside == 1);
+                mask = letters.mask;
+                self.is_utf8 &= letters.is_utf8;
+            }
+
+            let previous_bytes = (mask << 1) | self.inside;
+            let mut changes = mask ^ previous_bytes;
+            while changes != 0 {
+                self.found[self.n].write((self.done - self.base) as u32 + changes.trailing_zeros());
+                self.n += 1;
+                changes &= changes - 1;
+            }
+            self.inside = mask >> 63;
+            self.done += 64;
+        }
     }
 
     fn find_bytewise(&mut self, bytes: &[u8], member: impl Fn(u8) -> bool) {
@@ -237,7 +278,7 @@ impl Edges {
 
 #[cfg(target_arch = "x86_64")]
 mod x86 {
-    use super::{ByteSet, Edges};
+    use super::{ByteSet, Edges, letters};
     use crate::mem::prefetch::{AHEAD, prefetch};
     use std::arch::x86_64::*;
 
@@ -299,6 +340,36 @@ mod x86 {
         let letters = _mm512_cmplt_epu8_mask(letter, _mm512_set1_epi8(LETTERS));
         let digits = _mm512_cmplt_epu8_mask(digit, _mm512_set1_epi8(DIGITS));
         letters | digits
+    }
+
+    /// Mask of the bytes beyond ASCII among the 64 at `p`.
+    #[inline]
+    #[target_feature(enable = "sse2")]
+    unsafe fn others_sse2(p: *const u8) -> u64 {
+        // SAFETY: the caller guarantees 64 readable bytes at `p`.
+        let quarter = |offset: usize| unsafe { _mm_movemask_epi8(_mm_loadu_si128(p.add(offset).cast())) as u64 };
+        quarter(0) | quarter(16) << 16 | quarter(32) << 32 | quarter(48) << 48
+    }
+
+    #[inline]
+    #[target_feature(enable = "avx2")]
+    unsafe fn others_avx2(p: *const u8) -> u64 {
+        // SAFETY: the caller guarantees 64 readable bytes at `p`.
+        let half = |offset: usize| unsafe { _mm256_movemask_epi8(_mm256_loadu_si256(p.add(offset).cast())) as u32 };
+        u64::from(half(0)) | u64::from(half(32)) << 32
+    }
+
+    #[inline]
+    #[target_feature(enable = "avx512f,avx512bw")]
+    unsafe fn others_avx512(p: *const u8) -> u64 {
+        // SAFETY: the caller guarantees 64 readable bytes at `p`.
+        _mm512_movepi8_mask(unsafe { _mm512_loadu_si512(p.cast()) })
+    }
+
+    /// The mask of a set covers all byte values.
+    #[inline(always)]
+    fn no_others(_: *const u8) -> u64 {
+        0
     }
 
     #[inline]
@@ -455,7 +526,7 @@ mod x86 {
     }
 
     macro_rules! finder {
-        ($name:ident, $set:ty, $features:literal, $mask:ident, $positions:ident) => {
+        ($name:ident, $set:ty, $features:literal, $mask:ident, $others:ident, $positions:ident) => {
             /// Adds the edges up to `end`, in blocks of 64 bytes.
             ///
             /// # Safety
@@ -476,15 +547,21 @@ mod x86 {
                     unsafe {
                         let start = bytes.as_ptr().add(done);
                         prefetch(start.addr() + AHEAD);
-                        let mask = if bytes.len() - done >= 64 {
-                            $mask(set, start)
+                        let (mut mask, others) = if bytes.len() - done >= 64 {
+                            ($mask(set, start), $others(start))
                         } else {
                             let mut last = [0u8; 64];
                             let remaining = bytes.len() - done;
                             std::ptr::copy_nonoverlapping(start, last.as_mut_ptr(), remaining);
                             let within_bytes = (1 << remaining) - 1;
-                            $mask(set, last.as_ptr()) & within_bytes
+                            ($mask(set, last.as_ptr()) & within_bytes, $others(last.as_ptr()))
                         };
+                        if others != 0 {
+                            let letters = letters::complete_mask(bytes, done, mask, others, inside == 1);
+                            mask = letters.mask;
+                            edges.is_utf8 &= letters.is_utf8;
+                        }
+
                         let previous_bytes = (mask << 1) | inside;
                         let changes = mask ^ previous_bytes;
                         inside = mask >> 63;
@@ -503,21 +580,23 @@ mod x86 {
         };
     }
 
-    finder!(words_sse2, (), "sse2", alnum_sse2, positions);
-    finder!(words_avx2, (), "avx2,bmi1,bmi2,lzcnt,popcnt", alnum_avx2, positions_avx2);
+    finder!(words_sse2, (), "sse2", alnum_sse2, others_sse2, positions);
+    finder!(words_avx2, (), "avx2,bmi1,bmi2,lzcnt,popcnt", alnum_avx2, others_avx2, positions_avx2);
     finder!(
         words_avx512,
         (),
         "avx512f,avx512bw,avx512vl,avx512vbmi,avx512vbmi2,avx2,bmi1,bmi2,lzcnt,popcnt",
         alnum_avx512,
+        others_avx512,
         positions_avx512
     );
-    finder!(tokens_avx2, ByteSet, "avx2,bmi1,bmi2,lzcnt,popcnt", member_avx2, positions_avx2);
+    finder!(tokens_avx2, ByteSet, "avx2,bmi1,bmi2,lzcnt,popcnt", member_avx2, no_others, positions_avx2);
     finder!(
         tokens_avx512,
         ByteSet,
         "avx512f,avx512bw,avx512vl,avx512vbmi,avx512vbmi2,avx2,bmi1,bmi2,lzcnt,popcnt",
         member_avx512,
+        no_others,
         positions_avx512
     );
 }
@@ -553,6 +632,15 @@ mod tests {
             check(&vec![b'x'; n], &odd);
             check(&b"ab ".repeat(n)[..n], &odd);
             check(&b"1 ".repeat(n), &odd);
+        }
+    }
+
+    #[test]
+    fn characters_may_cross_blocks_and_batches() {
+        let text = "\u{e9} e\u{301}\u{301} \u{301}\u{201c}\u{4e2d}\u{200c}\u{10400}\u{200c}\u{1f600}a".as_bytes();
+        for shift in (0..70).chain(BATCH_BYTES - 40..BATCH_BYTES) {
+            let shifted = [&vec![b' '; shift][..], text, b"\xe4\xb8 \x80a\xe0\x81\x81\xc3"].concat();
+            check(&shifted, &ByteSet::new(|_| false));
         }
     }
 

@@ -149,7 +149,8 @@ impl Pipeline<'_> {
                     TableSpill::<A> { runs: &self.shared.runs, parts: self.shared.parts, order: (claim.unit, 0), app };
                 let budget = self.shared.share().saturating_sub(held).max(self.shared.share() / 4);
                 let isa = self.shared.options.isa;
-                let mapper = Mapper::new(app, slots(), isa, self.shared.parts, budget, Box::new(spill));
+                let mut mapper = Mapper::new(app, slots(), isa, self.shared.parts, budget, Box::new(spill));
+                mapper.fails_at_bad_record = self.shared.options.skip_bad_records == 0;
                 (claim.unit, mapper)
             });
 

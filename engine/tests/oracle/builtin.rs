@@ -59,6 +59,11 @@ const PROSE: &[&[u8]] = &[
     b"incomprehensibilities",
 ];
 
+/// Like `text(PROSE)`, but UTF-8.
+fn utf8_prose() -> impl Strategy<Value = Vec<u8>> {
+    text(PROSE).prop_map(|bytes| String::from_utf8_lossy(&bytes).into_owned().into_bytes())
+}
+
 fn case(text: impl Strategy<Value = Vec<u8>>, formats: &'static [Format]) -> impl Strategy<Value = Case> {
     let format = prop::sample::select(formats);
     let inputs = prop::collection::vec(text, 1..5);
@@ -128,18 +133,17 @@ static UNICODE_WORDS: LazyLock<regex::Regex> = LazyLock::new(|| {
     regex::Regex::new(&format!("(?:{}|{})+", group(r"\p{Alphabetic}"), group(r"\p{N}"))).unwrap()
 });
 
-/// The words of a record: runs of ASCII letters and digits, or those of Unicode.
+/// Matches letters and digits, each with its combining marks.
+static PLAIN_WORDS: LazyLock<regex::Regex> =
+    LazyLock::new(|| regex::Regex::new(r"(?:[\p{Alphabetic}\p{N}]\p{M}*)+").unwrap());
+
+/// The words of a record: runs of letters and digits, or those of Unicode.
 fn words(record: &[u8], unicode: bool, ignore_case: bool) -> Vec<Vec<u8>> {
-    let words: Vec<Vec<u8>> = if unicode {
-        // Invalid UTF-8 becomes U+FFFD, which belongs to no word.
-        let text = String::from_utf8_lossy(record).into_owned();
-        let text = if ignore_case { text.to_lowercase() } else { text };
-        UNICODE_WORDS.find_iter(&text).map(|word| word.as_str().into()).collect()
-    } else {
-        let text = if ignore_case { record.to_ascii_lowercase() } else { record.to_vec() };
-        text.split(|b| !b.is_ascii_alphanumeric()).map(<[u8]>::to_vec).collect()
-    };
-    words.into_iter().filter(|word| !word.is_empty()).collect()
+    // Records of a fixed length may cut characters. Their bytes become U+FFFD, which belongs to no word.
+    let text = String::from_utf8_lossy(record).into_owned();
+    let text = if ignore_case { text.to_lowercase() } else { text };
+    let pattern = if unicode { &UNICODE_WORDS } else { &PLAIN_WORDS };
+    pattern.find_iter(&text).map(|word| word.as_str().into()).collect()
 }
 
 fn counts(keys: impl IntoIterator<Item = Vec<u8>>) -> BTreeMap<Vec<u8>, u64> {
@@ -203,7 +207,7 @@ proptest! {
     #![proptest_config(cases(12))]
 
     #[test]
-    fn wordcount(case in case(text(PROSE), ALL)) {
+    fn wordcount(case in case(utf8_prose(), ALL)) {
         for (flags, unicode, ignore_case) in WORDS {
             check(&case, "wordcount", flags, |records, _| {
                 counted(counts(records.iter().flat_map(|r| words(r.bytes, unicode, ignore_case))))
@@ -313,7 +317,7 @@ proptest! {
     }
 
     #[test]
-    fn index(case in case(text(PROSE), ALL)) {
+    fn index(case in case(utf8_prose(), ALL)) {
         for (word_flags, unicode, ignore_case) in WORDS {
             let documents = |records: &[Record<'_>]| {
                 let mut all: BTreeMap<Vec<u8>, BTreeSet<u32>> = BTreeMap::new();
@@ -370,7 +374,7 @@ proptest! {
     }
 
     #[test]
-    fn term_vector(case in case(text(PROSE), ALL), terms in 1usize..5, least in 1u64..4) {
+    fn term_vector(case in case(utf8_prose(), ALL), terms in 1usize..5, least in 1u64..4) {
         let flags = ["--terms", &terms.to_string(), "--min-count", &least.to_string(), "-i"];
         check(&case, "term-vector", &flags, |records, names| {
             let vector = |input: u32| {
@@ -390,7 +394,7 @@ proptest! {
     }
 
     #[test]
-    fn top(mut case in case(text(PROSE), ALL), k in 1usize..12) {
+    fn top(mut case in case(utf8_prose(), ALL), k in 1usize..12) {
         // Without a given number of reducers, the overall top is in one part.
         case.shape.reducers = None;
         let best = |counts: BTreeMap<Vec<u8>, u64>| {

@@ -78,7 +78,7 @@ fn lines(files: &Files) -> impl Iterator<Item = &str> {
 }
 
 fn words(line: &str) -> impl Iterator<Item = &str> {
-    line.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty())
+    line.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty())
 }
 
 /// The expected output of a counting job: one line for each distinct text, with its number of occurrences.

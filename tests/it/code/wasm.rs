@@ -290,7 +290,7 @@ fn the_example_in_c_counts_words() {
             // Words of all lengths, many of them with a common prefix.
             let m = n.wrapping_mul(2_654_435_761) % 300_000;
             format!(
-                "w{m}, \"x{}\" (\u{e9}-B) {:0>2$} sharedhead{m:0>3$}\r\n",
+                "w{m}, \"x{}\" (\u{2014}-B) {:0>2$} sharedhead{m:0>3$}\r\n",
                 n % 7,
                 m % 50,
                 (n % 30) as usize,

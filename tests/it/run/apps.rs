@@ -50,8 +50,8 @@ fn documents() -> (Folder, Vec<(String, String)>) {
     (f, all.chain([("docs/d.gz".to_string(), zipped)]).collect())
 }
 
-fn ascii_words(text: &str) -> impl Iterator<Item = &str> {
-    text.split(|c: char| !c.is_ascii_alphanumeric()).filter(|w| !w.is_empty())
+fn words_of(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|c: char| !c.is_alphanumeric()).filter(|w| !w.is_empty())
 }
 
 fn counts(words: impl IntoIterator<Item = impl Into<String>>) -> BTreeMap<String, u64> {
@@ -71,13 +71,11 @@ fn records(docs: &[(String, String)]) -> Vec<&str> {
 #[test]
 fn wordcount_equals_a_naive_count() {
     let (f, docs) = documents();
-    let all = || docs.iter().flat_map(|(_, text)| ascii_words(text));
+    let all = || docs.iter().flat_map(|(_, text)| words_of(text));
     assert_eq!(result(&f, "wordcount docs"), lines(counts(all())));
-    assert_eq!(result(&f, "wordcount -i docs"), lines(counts(all().map(str::to_ascii_lowercase))));
-    let unicode =
-        || docs.iter().flat_map(|(_, text)| text.split(|c: char| !c.is_alphanumeric())).filter(|w| !w.is_empty());
-    assert_eq!(result(&f, "wordcount --unicode docs"), lines(counts(unicode())));
-    let lower = unicode().map(str::to_lowercase);
+    assert_eq!(result(&f, "wordcount -i docs"), lines(counts(all().map(str::to_lowercase))));
+    assert_eq!(result(&f, "wordcount --unicode docs"), lines(counts(all())));
+    let lower = all().map(str::to_lowercase);
     assert_eq!(result(&f, "wordcount --unicode --ignore-case docs"), lines(counts(lower)));
 }
 
@@ -216,7 +214,7 @@ fn index_lists_the_documents_of_each_word() {
     let (f, docs) = documents();
     let mut words: BTreeMap<&str, BTreeSet<usize>> = BTreeMap::new();
     for (id, (_, text)) in docs.iter().enumerate() {
-        ascii_words(text).for_each(|w| {
+        words_of(text).for_each(|w| {
             words.entry(w).or_default().insert(id);
         });
     }
@@ -265,7 +263,7 @@ fn term_vector_lists_the_most_frequent_words_of_each_document() {
     let (f, docs) = documents();
     let expected = |terms: usize, least: u64| {
         let vector = |text: &str| {
-            let mut all: Vec<_> = counts(ascii_words(text)).into_iter().filter(|(_, n)| *n >= least).collect();
+            let mut all: Vec<_> = counts(words_of(text)).into_iter().filter(|(_, n)| *n >= least).collect();
             all.sort_by(|a, b| b.1.cmp(&a.1).then(a.0.cmp(&b.0)));
             all.iter().take(terms).map(|(w, n)| format!("{w}:{n}")).collect::<Vec<_>>().join(" ")
         };
@@ -285,7 +283,7 @@ fn top_lists_the_most_frequent_words_or_records() {
         all.sort_by(|a, b| b.1.cmp(&a.1).then(a.0.cmp(&b.0)));
         lines(all.into_iter().take(k))
     };
-    let words = || counts(docs.iter().flat_map(|(_, text)| ascii_words(text)));
+    let words = || counts(docs.iter().flat_map(|(_, text)| words_of(text)));
     assert_eq!(result(&f, "top docs"), best(words(), 10));
     assert_eq!(result(&f, "top -k 2000 docs"), best(words(), 2000));
     assert_eq!(result(&f, "top -k 100000 docs"), best(words(), 100_000));

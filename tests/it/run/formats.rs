@@ -10,7 +10,7 @@ const CHUNKS: [&str; 4] = ["1", "2", "7", "1m"];
 
 /// A text whose length is a multiple of three, with words that cross the borders of records.
 fn text() -> Vec<u8> {
-    let mut bytes = b"abcdef one\0two\nthree four\r\nfive\r\n\nsix\0\0\xc3\xa9t\xc3\xa9 end\xffed a\0b\nc".to_vec();
+    let mut bytes = b"abcdef one\0two\nthree four\r\nfive\r\n\nsix\0\0\xc3\xa9t\xc3\xa9 end-ed a\0b\nc".to_vec();
     bytes.extend(
         (0..200u32)
             .flat_map(|n| format!("w{}{}", n % 13, [" ", "\n", "\0", "", "\u{e9}"][n as usize % 5]).into_bytes()),
@@ -58,26 +58,18 @@ fn words_do_not_cross_the_borders_of_records() {
     f.file("in", &text);
     f.file("more", b"abcdef");
     for format in ["lines", "nul", "whole", "fixed:3"] {
-        let mut ascii: BTreeMap<String, u64> = BTreeMap::new();
-        let mut unicode = ascii.clone();
+        let mut counts: BTreeMap<String, u64> = BTreeMap::new();
         for record in records(format, &text).into_iter().chain(records(format, b"abcdef")) {
-            for word in record.split(|b| !b.is_ascii_alphanumeric()).filter(|w| !w.is_empty()) {
-                *ascii.entry(String::from_utf8_lossy(word).into()).or_default() += 1;
-            }
             let decoded = String::from_utf8_lossy(record).into_owned();
             for word in decoded.split(|c: char| !c.is_alphanumeric()).filter(|w| !w.is_empty()) {
-                *unicode.entry(word.into()).or_default() += 1;
+                *counts.entry(word.into()).or_default() += 1;
             }
         }
-        let lines =
-            |counts: &BTreeMap<String, u64>| counts.iter().map(|(w, n)| format!("{w}\t{n}\n")).collect::<String>();
-        assert_eq!(result(&f, &format!("wordcount in more --input-format {format}")), lines(&ascii), "{format}");
-        assert_eq!(
-            result(&f, &format!("wordcount --unicode in more --input-format {format}")),
-            lines(&unicode),
-            "{format}"
-        );
-        let words: BTreeSet<String> = ascii.keys().cloned().collect();
+        let lines: String = counts.iter().map(|(w, n)| format!("{w}\t{n}\n")).collect();
+        for app in ["wordcount", "wordcount --unicode"] {
+            assert_eq!(result(&f, &format!("{app} in more --input-format {format}")), lines, "{format}");
+        }
+        let words: BTreeSet<String> = counts.keys().cloned().collect();
         let index = result(&f, &format!("index in more --input-format {format}"));
         assert_eq!(index.lines().map(|l| l.split('\t').next().unwrap().to_string()).collect::<BTreeSet<_>>(), words);
     }

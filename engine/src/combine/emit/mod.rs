@@ -74,6 +74,8 @@ pub(crate) struct Mapper<'j, A: App, M: Slots<Value = Stored<A>>> {
     budget: usize,
     /// Fraction of the input mapped so far, 0 to 1. Used to predict how large the table will grow.
     pub(crate) done: f64,
+    /// See [`Emit::fails_at_bad_record`].
+    pub(crate) fails_at_bad_record: bool,
     pub(crate) tally: Tally,
     spill: Box<dyn Spill<M> + Send + 'j>,
     pub(crate) error: Option<Error>,
@@ -113,6 +115,7 @@ impl<'j, A: App, M: Slots<Value = Stored<A>>> Mapper<'j, A, M> {
             unreferenced_arenas: 0,
             budget: if A::Value::REFERS { budget / 2 } else { budget },
             done: 1.0,
+            fails_at_bad_record: false,
             tally: Tally::default(),
             spill,
             error: None,
@@ -567,8 +570,12 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emit<A::Value> for Emit
     }
 
     #[inline(always)]
-    fn emit_words(&mut self, chunk: &Chunk<'_>, value: <A::Value as Value>::Ref<'_>) {
-        self.emit_runs(chunk, Class::Words, value);
+    fn emit_words(&mut self, chunk: &Chunk<'_>, value: <A::Value as Value>::Ref<'_>) -> bool {
+        self.emit_runs(chunk, Class::Words, value)
+    }
+
+    fn fails_at_bad_record(&self) -> bool {
+        self.batches.mapper.fails_at_bad_record
     }
 
     #[inline(always)]

@@ -11,22 +11,34 @@ use crate::mem::hash::{INLINE, hash_short};
 use crate::value::Value;
 
 impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, M, ISA> {
-    /// Emits each maximal run of bytes in `class` as a key, all with the same value.
+    /// Emits each maximal run of bytes in `class` as a key, all with the same value. For words, returns `true` if the
+    /// chunk has proved to be UTF-8.
     #[inline(always)]
-    pub(super) fn emit_runs(&mut self, chunk: &Chunk<'_>, class: Class<'_>, value: <A::Value as Value>::Ref<'_>) {
+    pub(super) fn emit_runs(
+        &mut self,
+        chunk: &Chunk<'_>,
+        class: Class<'_>,
+        value: <A::Value as Value>::Ref<'_>,
+    ) -> bool {
         let app_partitions = A::PARTITIONS && self.batches.mapper.has_own_parts;
         if A::Value::REFERS || app_partitions {
-            return chunk.runs(class, |run| self.emit(run, value));
+            chunk.runs(class, |run| self.emit(run, value));
+            return false;
         }
 
+        let mut is_utf8 = true;
         let rest = chunk.run_batches(
             class,
             #[inline(always)]
-            |batch| self.emit_batch(batch, value),
+            |batch| {
+                is_utf8 = batch.is_utf8;
+                self.emit_batch(batch, value);
+            },
         );
         if !rest.is_empty() {
             chunk.runs_of_each_record(rest, class, &mut |run| self.emit(run, value));
         }
+        is_utf8 && rest.is_empty()
     }
 
     /// Emits a batch of words. Valid only for apps that partition by the stable hash, and whose stored values contain
