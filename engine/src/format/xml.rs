@@ -1,40 +1,30 @@
-//! Records between two marks, such as the elements of an XML file. Text between records is skipped.
+//! Records between two marks, or the elements of an XML file. Text between records is skipped.
 //!
 //! A record extends from a begin mark through the next end mark. Marks do not overlap, so the last mark before a chunk
-//! shows whether the chunk begins inside a record.
+//! shows whether the chunk begins inside a record. That is not enough for XML, whose records `elements` finds.
 
 use std::fmt;
+use std::io;
 use std::ops::Range;
 
 use memchr::memmem;
 
 use super::delimiter::Delimiter;
+use super::elements::{self, Document, Fault, Unended};
 
 /// The search for the last mark before a chunk gives up only after looking back at least this many bytes. Longer
 /// records may be cut wrongly.
 const MAX_LOOKBACK: usize = 1 << 30;
 /// Number of bytes before a chunk that the first search covers. Each further search covers four times as many.
 const FIRST_LOOKBACK: usize = 64 << 10;
-/// Maximum number of XML comments per chunk that are searched for elements.
-const MAX_COMMENTS: usize = 64;
 
 /// The marks at the beginning and the end of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Marks {
     begin: Delimiter,
     end: Delimiter,
-    /// Whether the marks are XML tags. The begin mark is then the start of a tag, which may have attributes, and the
-    /// end mark is the end tag. A self-closing tag such as `<p/>` is a whole record by itself.
+    /// Whether the marks are XML tags. The begin mark is then the start of a tag, which may have attributes.
     are_tags: bool,
-}
-
-/// A mark in the text.
-struct Mark {
-    offset: usize,
-    /// Offset after the mark.
-    after: usize,
-    /// Whether a record ends with the mark.
-    ends: bool,
 }
 
 impl Marks {
@@ -56,7 +46,7 @@ impl Marks {
     /// Fails if this is not a valid name, or if it is too long.
     pub fn element(name: &str) -> Result<Self, String> {
         let is_forbidden = |c: char| c.is_whitespace() || c.is_control() || "<>/=&'\"!?".contains(c);
-        if name.is_empty() || name.contains(is_forbidden) {
+        if !name.bytes().next().is_some_and(elements::begins_name) || name.contains(is_forbidden) {
             return Err(format!("write the name of an element as in xml:page, not '{name}'"));
         }
         let begin = Delimiter::new(format!("<{name}").as_bytes())?;
@@ -64,81 +54,51 @@ impl Marks {
         Ok(Self { begin, end, are_tags: true })
     }
 
-    /// Parses the begin mark at `offset`. `None` if the tag there is incomplete, or only starts with the element's
-    /// name, like `<pp>` for `p`.
-    fn begin_at(&self, text: &[u8], offset: usize) -> Option<Mark> {
-        let after = offset + self.begin.as_bytes().len();
-        if !self.are_tags {
-            return Some(Mark { offset, after, ends: false });
-        }
-        if !ends_name(*text.get(after)?) {
-            return None;
-        }
-        let after = after + tag_end(&text[after..])?;
-        Some(Mark { offset, after, ends: text[..after].ends_with(b"/>") })
+    /// The name of the elements, if the marks are XML tags.
+    fn name(&self) -> Option<&[u8]> {
+        if self.are_tags { self.begin.as_bytes().strip_prefix(b"<") } else { None }
     }
 
-    /// The first begin mark from `offset` on.
-    fn begin_from(&self, text: &[u8], offset: usize) -> Option<Mark> {
-        let matches = memmem::find_iter(text.get(offset..)?, self.begin.as_bytes());
-        matches.map(|distance| offset + distance).find_map(|start| self.begin_at(text, start))
+    /// Whether records can be found only by reading an input from its start.
+    pub(crate) fn is_sequential(&self) -> bool {
+        self.are_tags
     }
 
-    /// Offset after the record that begins with `mark`.
-    fn end_of(&self, text: &[u8], mark: &Mark) -> Option<usize> {
-        if mark.ends {
-            return Some(mark.after);
+    /// The first record that begins at `from` or later. `from` must be outside of records.
+    fn find(&self, text: &[u8], from: usize) -> Result<Option<Range<usize>>, Unended> {
+        if let Some(name) = self.name() {
+            return elements::find(name, text, from);
         }
 
-        let end_mark = self.end.as_bytes();
-        let rest = text.get(mark.after..)?;
-        let end = memmem::find(rest, end_mark).map(|distance| mark.after + distance + end_mark.len());
-        if !self.are_tags {
-            return end;
-        }
-
-        // A nested self-closing tag such as `<p/>` also ends the record. A chunk that starts after such a tag sees only
-        // that tag, and must be able to conclude that it is outside a record.
-        let within = &text[..end.unwrap_or(text.len())];
-        let mut offset = mark.after;
-
-        while let Some(inner) = self.begin_from(within, offset) {
-            if inner.ends {
-                return Some(inner.after);
-            }
-            offset = inner.after;
-        }
-        end
+        let begin = self.begin.as_bytes();
+        let Some(distance) = memmem::find(&text[from..], begin) else { return Ok(None) };
+        let start = from + distance;
+        let end = self.end_from(text, start + begin.len()).ok_or(Unended(start))?;
+        Ok(Some(start..end))
     }
 
-    /// The last mark that begins before `offset`.
-    fn last_before(&self, text: &[u8], offset: usize) -> Option<Mark> {
+    /// Offset after the first end mark from `offset` on.
+    fn end_from(&self, text: &[u8], offset: usize) -> Option<usize> {
+        let end = self.end.as_bytes();
+        Some(offset + memmem::find(&text[offset..], end)? + end.len())
+    }
+
+    /// The last mark that begins before `offset`: the offset after it, and whether it is an end mark.
+    fn last_before(&self, text: &[u8], offset: usize) -> Option<(usize, bool)> {
         let mut size = FIRST_LOOKBACK;
         loop {
             let from = offset.saturating_sub(size);
-            let within = |mark: &[u8]| from..text.len().min(offset + mark.len() - 1);
+            let after_last = |mark: &[u8]| {
+                let searched = &text[from..text.len().min(offset + mark.len() - 1)];
+                memmem::rfind(searched, mark).map(|distance| from + distance + mark.len())
+            };
 
-            let end_mark = self.end.as_bytes();
-            let searched = &text[within(end_mark)];
-            let end_at = memmem::rfind(searched, end_mark).map(|distance| from + distance);
-            let end = end_at.map(|start| Mark { offset: start, after: start + end_mark.len(), ends: true });
-
-            let begin_mark = self.begin.as_bytes();
-            let mut unsearched = within(begin_mark);
-            while let Some(n) = memmem::rfind(&text[unsearched.clone()], begin_mark) {
-                let found = from + n;
-                if end_at.is_some_and(|end_at| end_at >= found) {
-                    break;
-                }
-                if let Some(begin) = self.begin_at(text, found) {
-                    return Some(begin);
-                }
-                unsearched.end = found + begin_mark.len() - 1;
-            }
-
+            let begin = after_last(self.begin.as_bytes()).map(|after| (after, false));
+            let end = after_last(self.end.as_bytes()).map(|after| (after, true));
+            let last = begin.max(end);
             let is_exhausted = from == 0 || size > MAX_LOOKBACK;
-            if end.is_some() || is_exhausted {
-                return end;
+            if last.is_some() || is_exhausted {
+                return last;
             }
             size = size.saturating_mul(4);
         }
@@ -147,21 +107,33 @@ impl Marks {
     /// Whether the records from `start` on can be found reliably, given that `text` is a window that lacks the start of
     /// the file.
     pub(crate) fn is_clear(&self, text: &[u8], start: usize) -> bool {
-        start > 0 && self.last_before(text, start).is_some()
+        !self.are_tags && start > 0 && self.last_before(text, start).is_some()
     }
 
     /// Offset of the first record that begins at `offset` or later, or the length of the text if there is none.
-    fn record_from(&self, text: &[u8], offset: usize) -> usize {
+    /// `earlier` is the offset of an earlier record, or 0.
+    fn record_from(&self, text: &[u8], offset: usize, earlier: usize) -> usize {
         if offset == 0 {
             return 0;
         }
-        let from = match self.last_before(text, offset) {
-            None => Some(offset),
-            Some(mark) if mark.ends => Some(offset.max(mark.after)),
-            Some(mark) => self.end_of(text, &mark),
-        };
-        let begin = from.and_then(|from| self.begin_from(text, from));
-        begin.map_or(text.len(), |mark| mark.offset)
+
+        let mut from = earlier;
+        if !self.are_tags {
+            from = match self.last_before(text, offset) {
+                None => offset.min(text.len()),
+                Some((after, true)) => offset.max(after).min(text.len()),
+                Some((after, false)) => self.end_from(text, after).unwrap_or(text.len()),
+            };
+        }
+
+        loop {
+            match self.find(text, from) {
+                Ok(Some(record)) if record.start < offset => from = record.end,
+                Ok(Some(record)) => return record.start,
+                Err(Unended(start)) if start >= offset => return start,
+                Ok(None) | Err(_) => return text.len(),
+            }
+        }
     }
 
     /// See [`Format::cut`](super::Format::cut). `record` is the offset of the first record that begins at `start` or
@@ -169,86 +141,56 @@ impl Marks {
     /// next `record`.
     pub(crate) fn cut(&self, text: &[u8], start: usize, end: usize, record: Option<usize>) -> Range<usize> {
         let end = end.min(text.len());
-        let from = record.unwrap_or_else(|| self.record_from(text, start));
+        let from = record.unwrap_or_else(|| self.record_from(text, start, 0));
         if from >= end {
             return from..from;
         }
-        from..self.record_from(text, end)
+        from..self.record_from(text, end, from)
     }
 
-    /// See [`Format::complete_len`](super::Format::complete_len). Includes the text between records.
-    pub(crate) fn complete_len(&self, bytes: &[u8]) -> usize {
-        let mut rest = bytes;
-        while self.next(&mut rest).is_some() {}
-        let begin = self.begin.as_bytes();
-        let may_begin = |offset: &usize| {
-            let next_byte = rest.get(offset + begin.len());
-            !self.are_tags || next_byte.is_none_or(|byte| ends_name(*byte))
-        };
-        let next = memmem::find_iter(rest, begin).find(may_begin);
-
-        // The last bytes may be the start of a begin mark.
-        let between_records = next.unwrap_or_else(|| rest.len().saturating_sub(begin.len()));
-        let records_len = bytes.len() - rest.len();
-        records_len + between_records
-    }
-
-    /// Whether a text has a begin mark.
-    pub(crate) fn begins_in(&self, text: &[u8]) -> bool {
-        let begin = self.begin.as_bytes();
-        let is_whole = |offset: usize| {
-            let next_byte = text.get(offset + begin.len());
-            !self.are_tags || next_byte.is_some_and(|byte| ends_name(*byte))
-        };
-        memmem::find_iter(text, begin).any(is_whole)
-    }
-
-    /// Whether the last record of a chunk lacks its end, as in a truncated file.
-    pub(crate) fn is_unended(&self, chunk: &[u8]) -> bool {
-        match self.last_before(chunk, chunk.len()) {
-            Some(mark) => !mark.ends || self.begins_in(&chunk[mark.after..]),
-            None => self.begins_in(chunk),
-        }
-    }
-
-    /// Whether, near the start of a chunk, the element is nested in itself or appears inside a comment. This format
-    /// splits records incorrectly in both cases.
-    pub(crate) fn is_enclosed(&self, chunk: &[u8]) -> bool {
-        if !self.are_tags {
-            return false;
+    /// See [`Format::complete_len`](super::Format::complete_len). Includes the text between records. `document` has
+    /// seen the text before `bytes`.
+    pub(crate) fn complete_len(&self, bytes: &[u8], document: &mut Document) -> usize {
+        if let Some(name) = self.name() {
+            return document.advance(name, bytes);
         }
 
-        let mut rest = &chunk[..chunk.len().min(FIRST_LOOKBACK)];
-        for start in memmem::find_iter(rest, b"<!--").take(MAX_COMMENTS) {
-            let comment = &rest[start..];
-            let len = memmem::find(comment, b"-->").unwrap_or(comment.len());
-            if self.begins_in(&comment[..len]) {
-                return true;
+        let mut from = 0;
+        loop {
+            match self.find(bytes, from) {
+                Ok(Some(record)) => from = record.end,
+                // The last bytes may be the start of a begin mark.
+                Ok(None) => return from.max(bytes.len().saturating_sub(self.begin.as_bytes().len())),
+                Err(Unended(start)) => return start,
             }
         }
+    }
 
-        while let Some(record) = self.next(&mut rest) {
-            // Skip the `<` of the record's own tag.
-            if self.begins_in(&record[1..]) {
-                return true;
-            }
-        }
-        false
+    /// Whether a record begins in a chunk.
+    pub(crate) fn begins_in(&self, chunk: &[u8]) -> bool {
+        self.find(chunk, 0) != Ok(None)
+    }
+
+    /// Fails if the last record of a chunk lacks its end mark. The chunks of XML are checked when they are cut.
+    pub(crate) fn check_end(&self, chunk: &[u8]) -> io::Result<()> {
+        let is_unended = !self.are_tags && matches!(self.last_before(chunk, chunk.len()), Some((_, false)));
+        if is_unended { Err(Fault::Unended.into()) } else { Ok(()) }
     }
 
     /// Length of the record at the very start of `bytes`, or 0 if no complete record begins there.
     pub(crate) fn first(&self, bytes: &[u8]) -> usize {
-        let mark = self.begin_from(bytes, 0).filter(|mark| mark.offset == 0);
-        mark.and_then(|mark| self.end_of(bytes, &mark)).unwrap_or(0)
+        match self.find(bytes, 0) {
+            Ok(Some(record)) if record.start == 0 => record.end,
+            _ => 0,
+        }
     }
 
     /// Takes the first record from `rest`, with its marks.
     pub(crate) fn next<'b>(&self, rest: &mut &'b [u8]) -> Option<&'b [u8]> {
         let text = *rest;
-        let mark = self.begin_from(text, 0)?;
-        let end = self.end_of(text, &mark)?;
-        *rest = &text[end..];
-        Some(&text[mark.offset..end])
+        let record = self.find(text, 0).ok()??;
+        *rest = &text[record.end..];
+        Some(&text[record])
     }
 }
 
@@ -262,35 +204,11 @@ fn overlaps(first: &[u8], second: &[u8]) -> bool {
     (1..shorter).any(|len| first.ends_with(&second[..len]))
 }
 
-/// Whether this byte ends the name in a tag.
-fn ends_name(byte: u8) -> bool {
-    matches!(byte, b'>' | b'/' | b' ' | b'\t' | b'\r' | b'\n')
-}
-
-/// Length of the rest of a tag, including its `>`. A `>` in a quoted attribute does not end the tag. Returns `None` if
-/// the tag contains a `<`, which XML forbids. Without that check, an unclosed tag would swallow the marks after it.
-fn tag_end(rest: &[u8]) -> Option<usize> {
-    let mut len = 0;
-    loop {
-        let found = len + memchr::memchr3(b'>', b'"', b'\'', &rest[len..])?;
-        len = found + 1;
-        match rest[found] {
-            b'>' if rest[..len].contains(&b'<') => return None,
-            b'>' => return Some(len),
-            quote => {
-                let quoted_len = memchr::memchr(quote, &rest[len..])?;
-                len += quoted_len + 1;
-            }
-        }
-    }
-}
-
 impl fmt::Display for Marks {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let begin = std::str::from_utf8(self.begin.as_bytes()).ok();
-        match begin.and_then(|begin| begin.strip_prefix('<')) {
-            Some(name) if self.are_tags => write!(f, "xml:{name}"),
-            _ => write!(f, "{} to {}", self.begin, self.end),
+        match self.name() {
+            Some(name) => write!(f, "xml:{}", String::from_utf8_lossy(name)),
+            None => write!(f, "{} to {}", self.begin, self.end),
         }
     }
 }
@@ -340,6 +258,10 @@ mod tests {
             "</pp>",
             "<p ",
             "<p a='",
+            "<!--",
+            "-->",
+            "<![CDATA[",
+            "]]>",
             "<",
             "p>",
             "/>",
@@ -370,7 +292,7 @@ mod tests {
             // Check that a stream that delivers `size` bytes at a time gives the same records.
             let (mut all, mut from) = (Vec::new(), 0);
             for end in (0..text.len()).step_by(size).map(|at| (at + size).min(text.len())) {
-                let whole = marks.complete_len(&text[from..end]);
+                let whole = marks.complete_len(&text[from..end], &mut Document::default());
                 all.extend(records(&marks, &text[from..from + whole]));
                 from += whole;
             }

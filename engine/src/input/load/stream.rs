@@ -10,6 +10,7 @@ use super::{Loader, SMALL_FILE, Sources, Visit};
 use crate::error::Advice;
 use crate::error::Error;
 use crate::format::chunk::Format;
+use crate::format::elements::{Document, Fault};
 use crate::input::Source;
 use crate::input::decode::{Chunks, ReadOptions, Stream};
 
@@ -139,11 +140,14 @@ pub(crate) struct Cutter {
     offset: u64,
     /// Bytes that were read after the last chunk; `None` once the stream has ended.
     rest: Option<Vec<u8>>,
+    /// For XML, the elements that are open after the last chunk.
+    document: Document,
 }
 
 impl Cutter {
     pub(crate) fn new(reading: &ReadOptions) -> Self {
-        Self { format: reading.format, chunk: reading.chunk.max(MIN_CHUNK), offset: 0, rest: Some(Vec::new()) }
+        let chunk = reading.chunk.max(MIN_CHUNK);
+        Self { format: reading.format, chunk, offset: 0, rest: Some(Vec::new()), document: Document::default() }
     }
 
     /// Reads the next chunk, which consists of whole records, into the start of `buffer`. Returns their length in
@@ -176,7 +180,11 @@ impl Cutter {
                 format = self.format.detected_from(bytes);
             }
 
-            match format.complete_len(bytes) {
+            let complete_len = match format {
+                Format::Marked(marks) => marks.complete_len(bytes, &mut self.document),
+                _ => format.complete_len(bytes),
+            };
+            match complete_len {
                 0 if len > LONGEST_RECORD => return Err(failed(self.offset, too_long())),
                 // A quote is never closed. Return the buffer as the last chunk, so that the check for bad quotes
                 // reports the error.
@@ -191,6 +199,11 @@ impl Cutter {
                 }
             }
         }
+
+        if self.format.is_sequential() && len > 0 {
+            return Err(failed(self.offset, Fault::Unended.into()));
+        }
+        self.document.finish().map_err(|fault| failed(self.offset, fault.into()))?;
 
         match self.format {
             Format::Fixed(size) if len > 0 => {
