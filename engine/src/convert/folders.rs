@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use percent_encoding::percent_encode_byte;
+use percent_encoding::{percent_decode_str, percent_encode_byte};
 
 use super::stored::Record;
 use super::trail::Trail;
@@ -19,6 +19,22 @@ const MAX_NAME: usize = 255;
 /// Maps the path of each partition folder to the byte ranges of the part that belong in it. Any text after the path's
 /// last slash is a suffix for the file name.
 pub(super) type Folders = BTreeMap<String, Vec<Range<usize>>>;
+
+/// Fails unless other tools find a column of this name in the name of a folder. The name cannot be escaped there,
+/// because DuckDB and Polars decode only values.
+pub(super) fn check_column(column: &str) -> Result<(), String> {
+    let is_special = |c: &char| c.is_control() || matches!(c, '/' | '\\' | '=' | '?');
+    let reason = if let Some(first @ ('_' | '.')) = column.chars().next() {
+        format!("pyarrow and pandas skip folders whose names begin with {first:?}")
+    } else if let Some(special) = column.chars().find(is_special) {
+        format!("other tools cannot read a name with {special:?} from a folder")
+    } else if !percent_decode_str(column).eq(column.bytes()) {
+        "pyarrow would take its '%' for an escape".into()
+    } else {
+        return Ok(());
+    };
+    Err(format!("cannot partition by {column:?}, because {reason}; rename the column"))
+}
 
 /// Groups the records of a part by partition folder. Each batch must have been split by [`divide`] already. A damaged
 /// record is assigned to the folder "", so that the writer reports it later.
@@ -110,10 +126,7 @@ fn add_folder(row: &Value<'_>, column: &str, path: &mut String) -> Result<(), St
         .ok_or_else(|| format!("it lacks the column {column:?}, by which the output is partitioned"))?;
     let start = path.len();
     let mut text = Vec::new();
-    // Other tools decode the values in folder names, but not the names of columns.
-    let mut name = String::new();
-    escape(column, &mut name);
-    path.push_str(&name.replace("%20", " "));
+    path.push_str(column);
     path.push('=');
     match value {
         Value::Null => path.push_str(NO_VALUE),

@@ -123,7 +123,8 @@ impl<W: Write> Printer<W> {
         Ok(())
     }
 
-    /// Ends a part and flushes the destination. `name` identifies the part in errors.
+    /// Ends a part and flushes the destination. `name` is its path in the output. Folders such as `year=2026` in it add
+    /// their columns to the rows of Parquet.
     ///
     /// # Errors
     /// Fails if the destination cannot be written, or the part is damaged.
@@ -132,10 +133,8 @@ impl<W: Write> Printer<W> {
         if let Some((file, len)) = self.parquet.take() {
             let reading = ReadOptions::new(Format::Json, &Options::default());
             let read = move |out: &mut [u8], offset| file.read_exact_at(out, offset);
-            // Pass only the file name, because folder names such as `year=2026` would add partition columns.
-            let file_name = name.rsplit('/').next().unwrap_or(name);
             let input_id = 0;
-            let file = reading.open_parquet(input_id, &[file_name.into()], Arc::new(read), len)?;
+            let file = reading.open_parquet(input_id, &[name.into()], Arc::new(read), len)?;
             reading.load_parquet((input_id, name), &file, 0..len, &mut |rows| {
                 self.writer.write_all(rows.chunk.bytes()).map_err(Error::Stdout)
             })?;

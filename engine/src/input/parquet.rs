@@ -8,14 +8,13 @@ use std::sync::{Arc, Mutex};
 
 use super::decode::{Named, ReadOptions, is_damage};
 use super::load::{Content, Loaded, Visit};
-use super::partitions;
 use super::sample::{Extent, Records};
 use crate::codec::{PARQUET, detect};
 use crate::error::Error;
 use crate::format::Format;
 use crate::format::warnings::InputWarning;
 use crate::row::parquet::Reader;
-use crate::row::{Batch, FolderColumn, Group, ReadAt};
+use crate::row::{Batch, Group, ReadAt};
 use crate::scratch::Mapping;
 use crate::sync::lock;
 use crate::value::Stable;
@@ -103,14 +102,6 @@ impl ReadOptions {
         head.starts_with(b"PAR1") && detect(Path::new(""), head) == Err(PARQUET)
     }
 
-    fn partition_columns(&self, input: u32, names: &[String]) -> Vec<FolderColumn> {
-        let texts = self.text_partitions.get_or_init(|| partitions::texts(names));
-        match &self.input_specs {
-            Some(named) => partitions::columns(&names[input as usize], texts, named),
-            None => Vec::new(),
-        }
-    }
-
     /// Whether the partition values in an input's folder names fail the filter. The input's footer must still be read,
     /// because the file may store a column of the same name, whose values take precedence. Always `false` for the first
     /// input, which supplies the schema.
@@ -132,7 +123,10 @@ impl ReadOptions {
             Err(e) if folders_fail_filter && is_damage(&e) => Ok(Opened::Excluded),
             Ok(mut file) => {
                 if let Some(column) = file.repeated(&self.rows.columns) {
-                    self.warnings.raise_with_detail(InputWarning::RepeatedColumn, input, column.as_bytes());
+                    return Err(Error::Usage(format!(
+                        "{name} has several columns named '{column}', but a row can have each name only once; rename \
+                         one of them, or choose other columns"
+                    )));
                 }
                 if let Some(scratch) = &self.scratch {
                     let page_bytes = (self.memory / PAGES_SHARE).min(MAX_PAGES);

@@ -9,6 +9,7 @@ use super::text::{LONGEST_LINE, Shape};
 use super::{Attempt, BadRecord, Counters, Failed, RangeRequest, Runner, Session, TakeFile};
 use crate::error::{CodeFailed, Error, stderr_suffix};
 use crate::format::Format;
+use crate::input::PartitionCell;
 use crate::report::Context;
 use crate::row::Batch;
 
@@ -210,6 +211,13 @@ impl<'w> Work<'w> {
     /// See [`Session::next_input`].
     pub(crate) fn next_input(&mut self, name: &str, format: Format) {
         self.session.next_input(name, format);
+    }
+
+    /// See [`Session::set_partition`].
+    pub(crate) fn set_partition(&mut self, cells: Vec<PartitionCell>) {
+        if !cells.is_empty() {
+            self.session.set_partition(cells);
+        }
     }
 
     /// See [`Session::has_enough`].

@@ -20,6 +20,7 @@ use super::{Attempt, BATCHES, BadRecord, Counters, RangeRequest, SplitOf, Stage,
 use crate::error::Error;
 use crate::exec::Inline;
 use crate::format::chunk::{Chunk, Format, InputId};
+use crate::input::PartitionCell;
 use crate::input::load::{Content, Loaded, Loader, Split, Visit};
 use crate::input::source::InputSource;
 use crate::mem::digest::{Digest, Digester};
@@ -135,6 +136,7 @@ impl<'m> Mapped<'m> {
             current_block.set((0, 0));
             let mut work =
                 Work::begin(&*code.job.runner, attempt, code.context, &code.halt, &progress, &code.job.shape)?;
+            work.set_partition(self.partition_of(first_input));
             processed.begin_attempt();
             work.processed = Some(&processed);
             if is_later_slice {
@@ -186,6 +188,7 @@ impl<'m> Mapped<'m> {
                 base = BlockBase { input: input_id, offset, sent_before: work.given() };
                 if input_id != previous_input {
                     work.next_input(&self.input.names()[input_id as usize], self.format_of(input_id));
+                    work.set_partition(self.partition_of(input_id));
                     return Ok(());
                 }
 
@@ -299,6 +302,12 @@ impl<'m> Mapped<'m> {
         }
     }
 
+    /// The cells that the mapper must add to the rows of an input. The batches of a Parquet file have them already.
+    fn partition_of(&self, input: InputId) -> Vec<PartitionCell> {
+        let has_rows = matches!(self.code.format(), Format::Csv(_) | Format::Json);
+        if has_rows && self.code.job.runner.parses() { self.input.partition_cells(input) } else { Vec::new() }
+    }
+
     /// Adds a block to a digest. If the block starts a new input, adds that input's name first.
     fn digest(&self, state: &mut InputDigester, position: At, block: Block<'_>) -> Result<(), Error> {
         let InputDigester { digester, current_input } = state;
@@ -310,7 +319,13 @@ impl<'m> Mapped<'m> {
         }
 
         match block {
-            Block::Bytes(bytes) => digester.update(bytes),
+            Block::Bytes(bytes) => {
+                // The type of a partition column depends on the folders of all inputs.
+                for cell in self.partition_of(input) {
+                    digester.update(format!("{:?}", cell.value()).as_bytes());
+                }
+                digester.update(bytes);
+            }
             Block::Batch(batch) => {
                 let mut bytes = Vec::new();
                 batch.write_arrow(&mut bytes).map_err(|e| self.unreadable(input, e))?;

@@ -219,7 +219,7 @@ pub trait Runner: Send + Sync {
         false
     }
 
-    /// Whether folders such as `year=2026` add columns to the Parquet files below them.
+    /// Whether folders such as `year=2026` add columns to the rows of the files below them.
     fn reads_partitions(&self) -> bool {
         true
     }
@@ -339,6 +339,12 @@ pub trait Session {
     /// Tells a mapper that further input comes from another file, with records of this format.
     fn next_input(&mut self, name: &str, format: Format) {
         let _ = (name, format);
+    }
+
+    /// Tells a mapper that [parses](Runner::parses) CSV or JSON which cells folders add to the rows of the file that
+    /// begins now. It is called only for a file that has such cells.
+    fn set_partition(&mut self, cells: Vec<crate::input::PartitionCell>) {
+        let _ = cells;
     }
 
     /// Whether the attempt must wait for the reader of its output to catch up. Sleeps briefly before it returns `true`.

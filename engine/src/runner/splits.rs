@@ -6,6 +6,7 @@ use super::text::{MapperInput, PairFields, lines};
 use crate::error::Error;
 use crate::format::BYTE_ORDER_MARK;
 use crate::format::chunk::{Chunk, Csv, Format, InputId};
+use crate::input::PartitionCell;
 use crate::input::load::{Access, Loader, Sources, Split, Visit};
 use crate::input::source::InputSource;
 use crate::row::Batch;
@@ -71,6 +72,9 @@ pub(crate) trait Splits: Sync {
     /// Whether an input is a Parquet file.
     fn is_parquet(&self, input: u32) -> bool;
 
+    /// The cells that folders add to the rows of an input.
+    fn partition_cells(&self, input: u32) -> Vec<PartitionCell>;
+
     /// Whether split `n` can be read again.
     fn is_rereadable(&self, n: u32) -> bool;
 
@@ -111,6 +115,9 @@ impl Splits for Local<'_> {
     }
     fn is_parquet(&self, input: u32) -> bool {
         self.sources.reading.excludes_folders(input, &self.sources.names) || self.sources.is_parquet(input)
+    }
+    fn partition_cells(&self, input: u32) -> Vec<PartitionCell> {
+        self.sources.reading.partition_cells(input, &self.sources.names)
     }
     fn is_rereadable(&self, n: u32) -> bool {
         // A pipe can be read only once.
@@ -159,6 +166,9 @@ impl Splits for TaskSplits<'_> {
     fn is_parquet(&self, input: u32) -> bool {
         self.input.access(input) == Some(Access::Parquet)
     }
+    fn partition_cells(&self, input: u32) -> Vec<PartitionCell> {
+        self.input.partition_cells(input)
+    }
     fn is_rereadable(&self, _: u32) -> bool {
         true
     }
@@ -187,7 +197,7 @@ impl Rows {
     /// Passes on the first record.
     pub(super) fn begin(&mut self, csv: Csv, chunk: &Chunk<'_>, take: &mut TakeAt<'_>) -> Result<(), Error> {
         self.begun = true;
-        chunk.check_header(csv);
+        chunk.check_header(csv).map_err(|error| error.of_input(chunk.input_name()))?;
         self.position = (chunk.input(), chunk.offset());
         self.block.extend(csv.separator());
         self.block.extend_from_slice(chunk.header());
@@ -358,7 +368,7 @@ mod tests {
             let range = Format::Csv(Csv::default()).cut(text, start, split.end.min(start + size));
             if !range.is_empty() {
                 let chunk = Chunk::new(&text[range.clone()], Format::Csv(Csv::default()), 0, "").at(range.start as u64);
-                let chunk = chunk.of_table(Csv::default(), text);
+                let chunk = chunk.of_table(Csv::default(), text, None);
                 let Format::Csv(csv) = chunk.format() else { unreachable!("the format stays") };
                 rows.push(csv, &chunk, &mut take).unwrap();
             }

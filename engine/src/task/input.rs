@@ -12,6 +12,8 @@ use super::excerpt::{Excerpt, Remote};
 use super::plan::{Object, Range};
 use crate::error::Error;
 use crate::format::chunk::Format;
+use crate::format::csv::SEARCH_BYTES;
+use crate::input::PartitionCell;
 use crate::input::decode::{Named, ReadOptions};
 use crate::input::load::{Access, Loader, Visit};
 use crate::input::parquet::{Opened, read_mapping};
@@ -25,6 +27,8 @@ use crate::value::Stable;
 
 /// Maximum number of ranges in one unit.
 const UNIT_RANGES: usize = 256;
+/// Bytes of a compressed object that are fetched to find its header. They hold the largest block of bzip2.
+const STORED_HEADER_BYTES: u64 = 1 << 20;
 
 /// The input of a task.
 pub(crate) struct TaskInput<'t> {
@@ -106,10 +110,32 @@ impl<'t> TaskInput<'t> {
             }
         }
 
+        let first_header = self.read_first_header();
         for (range, result) in results {
             if let Some(partial) = result? {
                 self.partial.push((range, partial));
             }
+        }
+        first_header
+    }
+
+    /// Reads the header of the job's first input, if the task has other inputs of CSV to compare with it.
+    fn read_first_header(&mut self) -> Result<(), Error> {
+        let Some((first, _)) = (0..).zip(self.listing).find(|(_, object)| object.len > 0) else { return Ok(()) };
+        if !self.reading.compares_headers() || self.ranges.iter().all(|range| range.object == first) {
+            return Ok(());
+        }
+
+        let name = &self.names[first as usize];
+        if let Some(remote) = self.remote(first) {
+            let peek = |len: u64| remote.ranges.peek(0..remote.len.min(len)).map_err(|e| self.read_error(first, 0, e));
+            let mut start = peek(SEARCH_BYTES as u64)?;
+            if self.reading.is_stream(name, start.bytes())? {
+                start = peek(STORED_HEADER_BYTES)?;
+            }
+            self.reading.read_first_header((first, name), Box::new(start.bytes()));
+        } else if let Ok(mapping) = self.objects.map(first) {
+            self.reading.read_first_header((first, name), Box::new(mapping.bytes()));
         }
         Ok(())
     }
@@ -162,6 +188,11 @@ impl<'t> TaskInput<'t> {
     /// The names of all inputs of the job, in order.
     pub(crate) fn names(&self) -> &[String] {
         &self.names
+    }
+
+    /// See [`ReadOptions::partition_cells`].
+    pub(crate) fn partition_cells(&self, object: u32) -> Vec<PartitionCell> {
+        self.reading.partition_cells(object, &self.names)
     }
 
     /// See [`ReadOptions::stored_len`].

@@ -78,6 +78,7 @@ def entries_below(path: str, partitions: list[str]) -> Iterator[LocalFile]:
 
 
 def is_hidden(name: str) -> bool:
+    """Whether the program may skip this name. It reads some of those that begin with `_`."""
     return name.startswith(("_", ".")) and "=" not in name
 
 
@@ -109,6 +110,7 @@ def csv_header(path: str, format_: str) -> list[str]:
         return []
 
     first_line, _, _ = head.partition("\n")
+    format_ = format_.replace(",header=1", "") if format_.endswith(",header=1") else format_
     _, _, separator = format_.partition(":")
     separator = separator.replace("\\t", "\t")
     if not separator:
@@ -121,8 +123,9 @@ def csv_header(path: str, format_: str) -> list[str]:
 
     rows = csv.reader(io.StringIO(head), delimiter=separator, skipinitialspace=True)
     names = [name.strip() for name in next(rows)]
-    may_be_title = len(names) == 1 and any(mark in head for mark in SEPARATORS)
-    if may_be_title or not all(names) or len(set(names)) < len(names):
+    may_be_title = len(names) == 1 and any(mark in head for mark in SEPARATORS + "|")
+    may_be_changed = any(name.startswith("'") or name[:1].isdigit() for name in names)
+    if may_be_title or may_be_changed or not all(names) or len(set(names)) < len(names):
         raise ValueError("the first row may not be the header")
     return names
 

@@ -17,7 +17,7 @@ from gristmill._codec import arrow, schemas
 from gristmill._codec.nested import LISTS
 from gristmill._codec.schemas import INFERRED, OF_TABLE, Column
 from gristmill._dataset import file_heads
-from gristmill._dataset.declarations import TYPE_NAMES
+from gristmill._dataset.annotations import TYPE_NAMES
 from gristmill._operators import each
 from gristmill._plan import nodes
 from gristmill._plan.graph import VALUES, Files
@@ -153,7 +153,7 @@ def schema_of_files(files: Files) -> Schema:
         return OPEN
 
     columns = dict(schema.columns)
-    if files.name == "parquet" and not files.settings.get("is_output"):
+    if not files.settings.get("is_output"):
         for file in local_files:
             for name in file.partitions:
                 columns.setdefault(name, Column())

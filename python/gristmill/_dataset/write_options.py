@@ -220,8 +220,3 @@ def check_overwrite(place: Place, last: Node, path: str) -> None:
 def warn_of_hidden_folders(partition_columns: Sequence[str]) -> None:
     for column in partition_columns:
         argument_types.check_string("a column of partition_by", column)
-        if column.startswith(("_", ".")):
-            user_warnings.warn(
-                f"pyarrow and pandas skip folders whose names begin with {column[0]!r}, so they "
-                f"will find no rows in this output; rename the partition column {column!r}"
-            )

@@ -5,7 +5,7 @@
 //! `router` sends `rows` to the interpreter, and may send batches as `columns`. It bypasses the interpreter if the task
 //! has no function. With `views`, a batch stays in this program, and the interpreter gets only the columns that it
 //! reads. `small_groups` puts many groups of `map_groups` into one batch. The first frame of a task holds its
-//! `description`.
+//! `description`. `partition` has the cells that the folders of a file add to its rows.
 
 mod columns;
 mod csv;
@@ -15,8 +15,10 @@ pub(crate) mod feeder;
 mod groups;
 pub(crate) mod join;
 pub(crate) mod json;
+pub(crate) mod partition;
 pub(crate) mod probe;
 pub(crate) mod router;
 pub(crate) mod rows;
 mod small_groups;
+mod text;
 pub(crate) mod views;

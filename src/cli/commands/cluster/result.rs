@@ -71,7 +71,7 @@ impl Fetcher<'_> {
         while let Some(chunk) = download.next_chunk().await? {
             if let Some(header) = &chunk.part {
                 let codec = Compression::of(Path::new(&header.name));
-                pieces = Some(self.begin_part(codec)?);
+                pieces = Some(self.begin_part(codec, Some(header.name.clone()))?);
             }
 
             match &pieces {
@@ -105,7 +105,7 @@ impl Fetcher<'_> {
     }
 
     async fn forward(&self, mut download: Download) -> Result<(), Failure> {
-        let pieces = self.begin_part(self.job_codec)?;
+        let pieces = self.begin_part(self.job_codec, None)?;
         while let Some(piece) = download.next().await? {
             send(&pieces, piece)?;
         }
@@ -113,9 +113,9 @@ impl Fetcher<'_> {
     }
 
     /// Returns the sender for the next part's pieces. The part ends when that sender is dropped.
-    fn begin_part(&self, codec: Option<Compression>) -> Result<SyncSender<Bytes>, Failure> {
+    fn begin_part(&self, codec: Option<Compression>, path: Option<String>) -> Result<SyncSender<Bytes>, Failure> {
         let (sender, pieces) = sync_channel(PIECES);
-        send(&self.parts, Part { codec, pieces, piece: Bytes::new() })?;
+        send(&self.parts, Part { codec, path, pieces, piece: Bytes::new() })?;
         Ok(sender)
     }
 }
@@ -127,7 +127,8 @@ fn send<T>(printer: &SyncSender<T>, item: T) -> Result<(), Failure> {
 fn print<W: Write>(parts: &Receiver<Part>, name: &str, mut out: Printer<W>) -> Result<(), Failure> {
     let damaged = |e: io::Error| Failure::Output(e.to_string());
     let mut buffer = vec![0; BUFFER];
-    for part in parts {
+    for mut part in parts {
+        let path = part.path.take();
         let mut reader: Box<dyn Read> = match part.codec {
             Some(codec) => {
                 let decoder = Decoder::new(codec, Box::new(part), name.into()).map_err(damaged)?;
@@ -142,7 +143,7 @@ fn print<W: Write>(parts: &Receiver<Part>, name: &str, mut out: Printer<W>) -> R
                 n => out.push(&buffer[..n])?,
             }
         }
-        out.end_part(name)?;
+        out.end_part(path.as_deref().unwrap_or(name))?;
     }
     Ok(())
 }
@@ -150,6 +151,8 @@ fn print<W: Write>(parts: &Receiver<Part>, name: &str, mut out: Printer<W>) -> R
 /// A part as stored, which can be read while it is downloaded.
 struct Part {
     codec: Option<Compression>,
+    /// Its path in the output, if the master has sent that.
+    path: Option<String>,
     pieces: Receiver<Bytes>,
     /// The unread rest of the latest piece.
     piece: Bytes,

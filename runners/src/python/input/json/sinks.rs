@@ -19,6 +19,10 @@ pub(super) enum Container {
 pub(super) trait Sink<'t> {
     /// `Null`, a boolean, a 64-bit integer, or a float.
     fn scalar(&mut self, _: Value<'static>) {}
+    /// The value of a selected column that the object lacks.
+    fn absent(&mut self) {
+        self.scalar(Value::Null);
+    }
     /// The sign and digits of an integer that has more than 18 digits.
     fn digits(&mut self, _: &[u8]) {}
     fn text(&mut self, _: Cow<'t, [u8]>) {}
