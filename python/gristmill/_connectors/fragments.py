@@ -10,6 +10,7 @@ from __future__ import annotations
 import io
 import math
 import pickle
+from itertools import chain
 from typing import TYPE_CHECKING, Iterator, Sequence
 
 from gristmill._codec import arrow
@@ -46,51 +47,45 @@ def leaves_of(dataset: ds.Dataset) -> list[ds.Dataset]:
 
 
 def file_systems_of(fragments: Sequence[list[ds.FileFragment]]) -> list[FileSystem]:
-    """The file system of each leaf, or None for in-memory data.
+    """The distinct file systems of the fragments of all leaves.
 
-    It is taken from a fragment, because pyarrow 27 crashes if it is read from an in-memory dataset.
+    They are taken from the fragments, because each may have its own, and because pyarrow 27 crashes
+    if that of an in-memory dataset is read.
     """
-    return [first_file_system(leaf_fragments) for leaf_fragments in fragments]
-
-
-def first_file_system(fragments: list[ds.FileFragment]) -> FileSystem | None:
-    for fragment in fragments:
+    file_systems = []
+    for fragment in chain.from_iterable(fragments):
         file_system = fragment.filesystem
-        if file_system:
-            return file_system
-    return None
+        if file_system and file_system not in file_systems:
+            file_systems.append(file_system)
+    return file_systems
 
 
-def pieces_of(fragments: Sequence[list[ds.FileFragment]]) -> list[tuple[int, ds.FileFragment]]:
-    """Divides the fragments of all leaves for the tasks.
-
-    Each piece comes with the number of its leaf.
-    """
+def pieces_of(fragments: Sequence[list[ds.FileFragment]]) -> list[ds.FileFragment]:
+    """Divides the fragments of all leaves for the tasks."""
     fragment_count = sum(map(len, fragments))
     max_pieces = math.ceil(MIN_TASKS / max(fragment_count, 1))
 
     pieces = []
-    for number, leaf_fragments in enumerate(fragments):
-        for fragment in leaf_fragments:
-            pieces += [(number, piece) for piece in divided(fragment, max_pieces)]
+    for fragment in chain.from_iterable(fragments):
+        pieces += divided(fragment, max_pieces)
     return pieces
 
 
-def records_of(pieces: list[tuple[int, ds.FileFragment]], scan: Scan) -> Iterator[bytes]:
+def records_of(pieces: list[ds.FileFragment], scan: Scan) -> Iterator[bytes]:
     """The input records of `Scan`.
 
     Each is a pickled fragment, or a pickled pair of a path and a batch that was read here.
     """
     from pyarrow.dataset import CsvFileFormat
 
-    for number, piece in pieces:
+    for piece in pieces:
         if isinstance(piece.format, CsvFileFormat):
             for batch in scan.batches_of(piece, scan.columns):
                 stream = arrow.serialised(batch).to_pybytes()
                 yield pickle.dumps((piece.path, stream))
         else:
             file = io.BytesIO()
-            Pickler(file, number).dump(piece)
+            Pickler(file, scan.file_systems).dump(piece)
             yield file.getvalue()
 
 
@@ -115,15 +110,17 @@ class Pickler(pickle.Pickler):
     Delta Lake's file system would include the table's whole file list.
     """
 
-    def __init__(self, file: io.BytesIO, number: int) -> None:
+    def __init__(self, file: io.BytesIO, file_systems: list[FileSystem]) -> None:
         import pyarrow.fs
 
         super().__init__(file)
         self.file_system_class = pyarrow.fs.FileSystem
-        self.number = number
+        self.file_systems = file_systems
 
     def persistent_id(self, value: object) -> int | None:
-        return self.number if isinstance(value, self.file_system_class) else None
+        if isinstance(value, self.file_system_class):
+            return self.file_systems.index(value)
+        return None
 
 
 class Unpickler(pickle.Unpickler):
