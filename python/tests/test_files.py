@@ -38,10 +38,10 @@ def test_each_file_has_exactly_its_bytes(place: str) -> None:
     assert gm.open_files(f"{place}/in").map(lambda file: {"path": file.name, "bytes": file.read()}).collect() == files
 
 
-def test_other_readers_of_the_same_folder_still_skip_underscores(place: str) -> None:
-    for name in ("_a", "b"):
+def test_other_readers_of_the_same_folder_still_skip_markers(place: str) -> None:
+    for name in ("_DONE", "b"):
         Path(f"{place}/{name}").write_text(name)
-    assert gm.read_text(place).union(gm.read_files(place).map(lambda file: file["bytes"])).collect() == ["b", b"_a", b"b"]
+    assert gm.read_text(place).union(gm.read_files(place).map(lambda file: file["bytes"])).collect() == ["b", b"_DONE", b"b"]
 
 
 @pytest.mark.one_version

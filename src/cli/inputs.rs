@@ -214,15 +214,6 @@ pub(crate) fn notes(listing: &Listing, threads: usize) -> Vec<String> {
             notes.push(format!("skipping {n} links, such as {example}: their targets are read anyway"));
         }
     }
-
-    match listing.outputs.len() {
-        0 => {}
-        1 => notes.push(format!("reading {} as input, although it is the output of a job", first(&listing.outputs))),
-        n => notes.push(format!(
-            "reading {n} folders as input, although they are outputs of jobs; one is {}",
-            first(&listing.outputs)
-        )),
-    }
     notes
 }
 

@@ -6,16 +6,16 @@ use crate::program::folder;
 fn the_help_of_wordcount_begins_with_what_a_word_is() {
     let help = folder().out("run wordcount --help");
     let first = help.split("Usage:").next().unwrap();
-    assert!(["ASCII", "--unicode", "café"].iter().all(|word| first.contains(word)), "{first}");
+    assert!(["letters and digits", "any language", "café"].iter().all(|word| first.contains(word)), "{first}");
 }
 
 #[test]
 fn counts_of_one_are_singular() {
     let f = folder();
     f.file("d/a", "x");
-    f.file("d/_b", "x");
+    f.file("d/.b", "x");
     let plan = f.out("run wordcount d --explain --threads 1 --reducers 1");
-    for text in ["1 input of 1 byte\n", "1 file or folder whose name begins", "1 unit for 1 thread\n", "1 part to"] {
+    for text in ["1 input of 1 byte\n", "1 hidden file or folder,", "1 unit for 1 thread\n", "1 part to"] {
         assert!(plan.contains(text), "{text}: {plan}");
     }
     let run = f.run("run wordcount d -o out --reducers 1");

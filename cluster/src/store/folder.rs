@@ -5,7 +5,8 @@
 //! lock their hidden files; [`Folder::clean`] removes the hidden files that nobody has locked. The file system must
 //! have hard links and locks, and rename folders ([`Folder::probe`]). [`file_system`] makes up for what shared ones lack.
 //!
-//! Symbolic links below the folder are not objects: they are neither listed nor followed ([`beneath`]).
+//! Symbolic links below the folder are not objects: they are not followed ([`beneath`]), and a listing
+//! [reports](Page::left_out) them.
 
 #![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "this store consists of files")]
 
@@ -201,16 +202,19 @@ impl Folder {
 
     /// Recursively adds the objects in `folder` whose names begin with `prefix` to `found`. `below` is the folder's
     /// name in the store.
-    fn walk(&self, folder: &OwnedFd, below: &str, prefix: &str, found: &mut Vec<(Name, Meta)>) -> io::Result<()> {
+    fn walk(&self, folder: &OwnedFd, below: &str, prefix: &str, found: &mut Page) -> io::Result<()> {
         for file_name in names_in(folder)? {
             let file_name = file_name.as_str();
             let path = if below.is_empty() { file_name.to_string() } else { format!("{below}/{file_name}") };
             let has_prefix = path.starts_with(prefix);
             let is_relevant = has_prefix || prefix.starts_with(&format!("{path}/"));
-            if !is_relevant || path == HIDDEN {
+            if !is_relevant || path == HIDDEN || matches!(file_name, "." | "..") {
                 continue;
             }
-            let Ok(name) = Name::new(path.as_str()) else { continue };
+            let Ok(name) = Name::new(path.as_str()) else {
+                found.left_out.push(path);
+                continue;
+            };
 
             let stat = match statat(folder, file_name, AtFlags::SYMLINK_NOFOLLOW) {
                 Ok(stat) => stat,
@@ -224,8 +228,8 @@ impl Folder {
                     Err(rustix::io::Errno::NOENT | rustix::io::Errno::NOTDIR) => {}
                     Err(e) => return Err(e.into()),
                 },
-                FileType::Symlink => {}
-                _ if has_prefix => found.push((name, meta_of(&stat))),
+                FileType::Symlink if has_prefix => found.left_out.push(path),
+                _ if has_prefix => found.objects.push((name, meta_of(&stat))),
                 _ => {}
             }
         }
@@ -247,13 +251,15 @@ fn sync_folder(folder: &OwnedFd) -> io::Result<()> {
     File::from(opened).sync_all()
 }
 
-/// The names in a folder that can be those of objects or of their folders.
+/// The names in a folder, except those that the file system uses for itself.
 fn names_in(folder: &OwnedFd) -> io::Result<Vec<String>> {
     let read = || -> io::Result<Vec<String>> {
         let mut names = Vec::new();
         for entry in Dir::read_from(folder)? {
-            // Files whose names are not UTF-8 are not objects.
-            names.extend(entry?.file_name().to_str().map(String::from));
+            // The escapes of a name that is not UTF-8 have backslashes, so it is no valid name either.
+            let entry = entry?;
+            let name = entry.file_name();
+            names.push(name.to_str().map_or_else(|_| name.to_bytes().escape_ascii().to_string(), String::from));
         }
         Ok(names)
     };
@@ -412,7 +418,7 @@ impl Store for Folder {
     }
 
     async fn list(&self, prefix: &str, after: Option<&Name>) -> Result<Page, Error> {
-        let mut found = Vec::new();
+        let mut found = Page::default();
         let below = prefix.rsplit_once('/').map_or("", |(below, _)| below);
         if !below.is_empty() {
             Name::new(below)?;
@@ -430,13 +436,20 @@ impl Store for Folder {
             Err(e) => return Err(fail(e)),
         }
 
+        let Page { objects: mut found, mut left_out, .. } = found;
+        // Only the first page reports them, so that a whole listing has each once.
+        if after.is_some() {
+            left_out.clear();
+        }
+        left_out.sort();
+
         found.retain(|(name, _)| after.is_none_or(|after| name > after));
         // Sort by full name. Walking folder by folder gives a different order: for example, `a-b` must come before
         // `a/b`.
         found.sort_by(|(a, _), (b, _)| a.cmp(b));
         let more = found.len() > PAGE;
         found.truncate(PAGE);
-        Ok(Page { objects: found, more, ..Page::default() })
+        Ok(Page { objects: found, more, left_out })
     }
 
     async fn delete(&self, name: &Name, version: Option<&Version>) -> Result<(), Error> {

@@ -8,11 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt as _, stream};
 use gristmill_engine::error::Advice;
-use gristmill_engine::input::{Hidden, table_of_log, table_refusal};
+use gristmill_engine::input::{self, Hidden, Outputs};
 use gristmill_engine::knob;
 use gristmill_engine::output::commit::{Manifest, SUCCESS};
 use gristmill_engine::output::table::{Listed, MAX_MANIFEST, is_versioned};
 
+use super::table_logs::refuse_tables;
 use super::{Error, Kind, Meta, Name, Page, Pattern, Publish, Store, list_whole};
 
 /// Name of the marker file that exists in a bucket folder while an output is being copied into it. The file contains
@@ -27,8 +28,9 @@ const MAX_READS: usize = 10;
 /// glob. Empty if there are none.
 ///
 /// # Errors
-/// [`Kind::Denied`] if the pattern is invalid, if a folder contains a key that is not a valid name, or if it is an
-/// incomplete output or a table with a log, such as a Delta Lake table. Also fails if the store fails.
+/// [`Kind::Denied`] if the pattern is invalid, or if it selects a symbolic link, a key that is not a valid name, an
+/// incomplete output, an output among other files, or a table with a log, such as a Delta Lake table. Also fails if the
+/// store fails.
 pub async fn list_inputs<S: Store>(store: &S, pattern: &str) -> Result<Vec<(Name, Meta)>, Error> {
     list_inputs_without(store, pattern, Hidden::Hadoop).await
 }
@@ -58,27 +60,57 @@ pub async fn list_inputs_without<S: Store>(
     }
 
     let (selection, listed) = list_folder_or_glob(store, pattern).await?;
-    // Keys that are not valid names cannot be read. A glob skips them, but for a folder they are an error, because the
-    // job would silently miss part of the folder.
-    if !selection.is_glob()
-        && let Some(key) = listed.left_out.first()
-    {
-        let key = key.escape_debug();
-        let text = format!(
-            "{pattern} contains the key '{key}', which is not a valid object name; rename it in the bucket, or select the \
-             files with a pattern"
-        );
-        return Err(Error::new(Kind::Denied, text));
-    }
+    refuse_left_out(pattern, &selection, &listed.left_out, hidden)?;
 
-    let markers = folder_markers(&listed.objects);
-    let is_input = |name: &Name| selection.selects(name, hidden) && !markers.contains(name);
-    let (inputs, others): (Vec<_>, Vec<_>) = listed.objects.into_iter().partition(|(name, _)| is_input(name));
-    refuse_tables(&inputs, &others)?;
+    let (inputs, others) = select_inputs(&selection, listed.objects, hidden)?;
+    refuse_tables(store, selection.prefix(), &inputs, &others).await?;
     if is_bucket || inputs.iter().any(|(name, _)| is_versioned(name.as_str())) {
         return Listing { store, selection: &selection, is_bucket, inputs: &inputs, others: &others }.committed().await;
     }
     Ok(inputs)
+}
+
+/// Fails if the job would miss something that the store lists, but cannot read.
+fn refuse_left_out(pattern: &str, selection: &Pattern, left_out: &[String], hidden: Hidden) -> Result<(), Error> {
+    let Some(key) = left_out.iter().find(|key| selection.may_select_within(key, hidden)) else { return Ok(()) };
+    let is_link = Name::new(key.as_str()).is_ok();
+    let key = key.escape_debug();
+    let problem = if is_link {
+        format!("the symbolic link '{key}', which stores do not follow; replace it with a copy or a hard link")
+    } else {
+        format!("the key '{key}', which is not a valid object name; rename it")
+    };
+    Err(Error::new(Kind::Denied, format!("{pattern} contains {problem}, or select the other files with a pattern")))
+}
+
+type Objects = Vec<(Name, Meta)>;
+
+/// Divides a listing into the inputs and the other objects.
+fn select_inputs(selection: &Pattern, objects: Objects, hidden: Hidden) -> Result<(Objects, Objects), Error> {
+    let prefix = selection.prefix();
+    let folder_markers = folder_markers(&objects);
+    let is_selected = |name: &Name| selection.selects(name, hidden) && !folder_markers.contains(name);
+    let mut are_inputs: Vec<bool> = objects.iter().map(|(name, _)| is_selected(name)).collect();
+
+    let paths: Vec<&str> = objects.iter().map(|(name, _)| name.as_str().strip_prefix(prefix).unwrap_or("")).collect();
+    let markers = paths.iter().copied().filter(|path| matches!(path.rsplit('/').next(), Some(SUCCESS | PUBLISHING)));
+    let selected = paths.iter().zip(&are_inputs).filter(|(_, is_selected)| **is_selected);
+    let outputs = Outputs::new(markers, selected.map(|(path, _)| *path));
+
+    let mut input_paths = Vec::new();
+    for (path, is_input) in paths.iter().zip(&mut are_inputs) {
+        *is_input = *is_input && !outputs.hides(path, hidden);
+        if *is_input {
+            input_paths.push(*path);
+        }
+    }
+    if let Some(output) = outputs.first_among_others(input_paths.into_iter()) {
+        let error = input::Error::NestedOutput { output: format!("{prefix}{output}").into() };
+        return Err(Error::new(Kind::Denied, error.to_string()));
+    }
+
+    let mut are_inputs = are_inputs.into_iter();
+    Ok(objects.into_iter().partition(|_| are_inputs.next() == Some(true)))
 }
 
 async fn has_objects_below<S: Store>(store: &S, name: &Name) -> Result<bool, Error> {
@@ -98,21 +130,6 @@ fn folder_markers(listing: &[(Name, Meta)]) -> BTreeSet<Name> {
     };
     let empty = listing.iter().filter(|(_, meta)| meta.len == 0).map(|(name, _)| name);
     empty.filter(|name| name.as_str().ends_with("_$folder$") || is_folder(name)).cloned().collect()
-}
-
-/// Fails if any Parquet input belongs to a table with a transaction log, such as a Delta Lake table. Such a table is
-/// recognised by its log files in the listing.
-fn refuse_tables(inputs: &[(Name, Meta)], others: &[(Name, Meta)]) -> Result<(), Error> {
-    let objects = inputs.iter().chain(others);
-    let tables: BTreeSet<_> = objects.filter_map(|(name, _)| table_of_log(name.as_str())).collect();
-    for (folder, format) in tables {
-        let is_data_of_table =
-            |name: &str| name.ends_with(".parquet") && name.starts_with(folder) && table_of_log(name).is_none();
-        if inputs.iter().any(|(name, _)| is_data_of_table(name.as_str())) {
-            return Err(Error::new(Kind::Denied, table_refusal(folder, format)));
-        }
-    }
-    Ok(())
 }
 
 /// Interprets the result of looking up `pattern` as a literal name: `None` if no object or folder has that name. For a

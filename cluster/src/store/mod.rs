@@ -14,6 +14,7 @@ mod inputs;
 mod memory;
 mod name;
 mod pattern;
+mod table_logs;
 
 use std::future::Future;
 use std::ops::Range;
@@ -56,8 +57,8 @@ pub struct Page {
     pub objects: Vec<(Name, Meta)>,
     /// Whether there may be more pages.
     pub more: bool,
-    /// Keys of a bucket that are not valid as a [`Name`], such as `a//b`, written by other programs. They cannot be
-    /// read through this interface.
+    /// What other programs have written, and cannot be read through this interface: keys that are not valid as a
+    /// [`Name`], such as `a//b`, and the symbolic links in a folder.
     pub left_out: Vec<String>,
 }
 
@@ -236,7 +237,7 @@ pub async fn list_all<S: Store>(store: &S, prefix: &str) -> Result<Vec<(Name, Me
     Ok(list_whole(store, prefix).await?.objects)
 }
 
-/// Like [`list_all`], plus the keys that are not valid names.
+/// Like [`list_all`], plus what is [left out](Page::left_out).
 ///
 /// # Errors
 /// Fails if the store fails.

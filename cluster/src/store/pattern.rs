@@ -60,16 +60,41 @@ impl Pattern {
     }
 
     /// Whether the pattern selects this object as input of a job. As with local files, a glob selects all objects below
-    /// a folder that it matches, and names with a component that begins with '_' or '.' below the prefix are skipped,
-    /// except for partitions such as `_batch=7`.
+    /// a folder that it matches, and names with a [hidden](Hidden) component below the prefix are skipped.
     pub fn names_input(&self, name: &Name) -> bool {
         self.selects(name, Hidden::Hadoop)
     }
 
     /// Like [`Pattern::names_input`], but `hidden` selects which file names are skipped.
     pub(crate) fn selects(&self, name: &Name, hidden: Hidden) -> bool {
-        let is_hidden = |below: &str| below.split('/').any(|part| hidden.hides(part.as_bytes()));
-        let text = name.as_str();
+        self.selects_key(name.as_str(), hidden)
+    }
+
+    /// Whether the pattern selects `key`, or might select something below it if it were a folder. `key` need not be a
+    /// valid name.
+    pub(crate) fn may_select_within(&self, key: &str, hidden: Hidden) -> bool {
+        let Some(glob) = &self.matcher else { return self.selects_key(key, hidden) };
+        if self.selects_key(key, hidden) {
+            return true;
+        }
+
+        if self.hides(key, hidden) {
+            return false;
+        }
+
+        let text = glob.glob().glob();
+        let matches_folder =
+            |(slash, _): (usize, &str)| Self::new(&text[..slash]).is_ok_and(|folder| folder.matches_key(key));
+        text.match_indices('/').filter(|(slash, _)| *slash >= self.prefix.len()).any(matches_folder)
+    }
+
+    fn hides(&self, key: &str, hidden: Hidden) -> bool {
+        let below = key.strip_prefix(&self.prefix).unwrap_or_default();
+        // Invalid keys may have the components `.` and `..`, which hide nothing.
+        below.split('/').any(|part| !matches!(part, "." | "..") && hidden.hides(part.as_bytes()))
+    }
+
+    fn selects_key(&self, text: &str, hidden: Hidden) -> bool {
         let matches_path = |glob: &GlobMatcher| {
             // As with local files, a slash at the end of a glob has no effect.
             let glob_text = glob.glob().glob();
@@ -81,14 +106,17 @@ impl Pattern {
 
         let is_match = match &self.matcher {
             Some(glob) => matches_path(glob),
-            None => self.matches(name),
+            None => self.matches_key(text),
         };
-        is_match && !is_hidden(&text[self.prefix.len()..])
+        is_match && !self.hides(text, hidden)
     }
 
     /// Whether the pattern matches this name.
     pub fn matches(&self, name: &Name) -> bool {
-        let name = name.as_str();
+        self.matches_key(name.as_str())
+    }
+
+    fn matches_key(&self, name: &str) -> bool {
         if let Some(matcher) = &self.matcher {
             return matcher.is_match(name);
         }

@@ -19,7 +19,7 @@ pub enum Error {
     #[error("{}: no file matches; check the pattern, and quote it if the shell should not expand it", glob.display())]
     NoMatch { glob: PathBuf },
 
-    #[error("{}: the folder holds no input; names that begin with '_' or '.' are skipped", path.display())]
+    #[error("{}: the folder holds no input; markers such as _SUCCESS and names that begin with '.' are skipped", path.display())]
     EmptyFolder { path: PathBuf },
 
     #[error("{}: cannot list the folder; check its permissions", path.display())]
@@ -42,6 +42,13 @@ pub enum Error {
     #[error("{}: {kind} in an input folder; remove it, or name it as an input of its own", path.display())]
     NotAFile { path: PathBuf, kind: &'static str },
 
+    #[error(
+        "{} is the output of a job, among other input; to leave it out, move it or begin its name with '_'; to read it \
+         too, name it and the other files as separate inputs",
+        output.display()
+    )]
+    NestedOutput { output: PathBuf },
+
     #[error("{}: a socket cannot be read as input; use a pipe", path.display())]
     Socket { path: PathBuf },
 
@@ -58,7 +65,9 @@ pub enum Error {
     #[error("'-': standard input is named twice; it can be read only once")]
     StdinTwice,
 
-    #[error("{url}: no objects to read; check the name (names that begin with '_' or '.' are skipped)")]
+    #[error(
+        "{url}: no objects to read; check the name (markers such as _SUCCESS and names that begin with '.' are skipped)"
+    )]
     NoObjects { url: String },
 
     #[error("{url}: cannot read the bucket")]

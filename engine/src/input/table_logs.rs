@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::{Input, Source};
 use crate::error::Error;
@@ -62,24 +62,32 @@ pub fn table_refusal(folder: &str, format: &str) -> String {
 /// [`Error::Usage`] names the first table.
 pub fn refuse_tables(specs: &[impl AsRef<OsStr>], inputs: &[Input]) -> Result<(), Error> {
     let named: BTreeSet<&OsStr> = specs.iter().map(AsRef::as_ref).collect();
-    let mut seen = BTreeSet::new();
+    let mut seen = BTreeSet::<PathBuf>::new();
 
     for input in inputs {
         let is_data = input.source == Source::File && input.path.extension() == Some("parquet".as_ref());
         if !is_data || named.contains(input.path.as_os_str()) {
             continue;
         }
-        for folder in input.path.ancestors().skip(1) {
-            let is_new = seen.insert(folder);
-            if !is_new {
-                break;
-            }
-            if let Some(format) = format_of(folder) {
+        let Some(parent) = input.path.parent() else { continue };
+        if seen.contains(parent) {
+            continue;
+        }
+
+        // The real path also finds a table above the current folder, or above the target of a link.
+        let real_parent = real_path(parent).unwrap_or_else(|| parent.into());
+        for folder in parent.ancestors().chain(real_parent.ancestors()) {
+            let is_new = seen.insert(folder.to_owned());
+            if is_new && let Some(format) = format_of(folder) {
                 return Err(Error::Usage(table_refusal(&folder.to_string_lossy(), format)));
             }
         }
     }
     Ok(())
+}
+
+fn real_path(folder: &Path) -> Option<PathBuf> {
+    Path::new(".").join(folder).canonicalize().ok()
 }
 
 #[expect(clippy::disallowed_methods, reason = "this is a part of listing the inputs")]

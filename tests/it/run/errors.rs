@@ -403,17 +403,19 @@ fn an_existing_output_inside_the_input_folder_is_refused() {
     f.out("run wordcount win -o win/out --overwrite");
     for _ in 0..2 {
         let ended = f.run("run wordcount win -o win/out --overwrite");
-        assert_eq!(ended.code, Some(2), "{ended:?}");
-        assert!(
-            ended.err.contains("input win/out/part-00000 is inside win/out, which the job would replace"),
-            "{ended:?}"
-        );
+        assert!(ended.code != Some(0) && ended.err.contains("win/out is the output of a job"), "{ended:?}");
         assert_eq!(f.out("cat win/out"), "x\t1\n");
     }
     // An output may be replaced if it is named as the input itself, or hidden in the input folder.
     f.out("run distinct win/out -o win/out --overwrite");
+    std::fs::rename(f.path().join("win/out"), f.path().join("win/_out")).unwrap();
     f.out("run wordcount win -o win/_out --overwrite");
-    f.out("run wordcount win -o win/_out --overwrite");
+    assert_eq!(f.out("cat win/_out"), "x\t1\n");
+
+    f.out("run wordcount win -o days/1");
+    let ended = f.run("run wordcount days -o days/1 --overwrite");
+    assert_eq!(ended.code, Some(2), "{ended:?}");
+    assert!(ended.err.contains("is inside days/1, which the job would replace"), "{ended:?}");
 }
 
 #[test]

@@ -127,18 +127,15 @@ fn explain_does_not_run_the_job() {
 }
 
 #[test]
-fn outputs_of_jobs_and_links_to_other_inputs_cause_notes() {
+fn links_to_other_inputs_cause_notes() {
     let f = folder();
     f.file("a.gz", gzip(TEXT.as_bytes()));
     assert_eq!(f.run("run wordcount --threads 2 a.gz in.txt").err, "", "small compressed inputs cause no note");
     f.file("logs/c.txt", TEXT);
     std::os::unix::fs::symlink("c.txt", f.path().join("logs/current")).unwrap();
-    f.out("run wordcount in.txt -o logs/old -q");
     let told = f.run("run wordcount logs");
-    let lines = "gristmill: skipping the link logs/current: its target is read anyway\n\
-                 gristmill: reading logs/old as input, although it is the output of a job\n";
+    let lines = "gristmill: skipping the link logs/current: its target is read anyway\n";
     assert_eq!((told.code, told.err.as_str()), (Some(0), lines));
-    assert_eq!(f.run("run wordcount logs/old -q").err + &f.run("run wordcount logs/old").err, "");
 }
 
 #[test]
@@ -173,11 +170,11 @@ fn names_are_escaped_in_all_messages() {
 fn explain_shows_refusals_and_skipped_files() {
     let f = folder();
     f.file("d/a", "x");
-    f.file("d/_b", "x");
+    f.file("d/_SUCCESS", "x");
     f.file("d/.c/e", "x");
     f.file("precious/file", "x");
     let text = f.out("run wordcount d -o precious --explain");
-    assert!(text.contains("skipped       2 files or folders whose names begin with '_' or '.'\n"), "{text}");
+    assert!(text.contains("skipped       2 hidden files or folders, such as _SUCCESS or .git\n"), "{text}");
     assert!(text.contains("refused       output precious exists; "), "{text}");
     let plan: Value = serde_json::from_str(&f.out("run wordcount d -o precious --overwrite --explain --json")).unwrap();
     assert_eq!((&plan["app"], &plan["output"], &plan["hidden"]), (&"wordcount".into(), &"precious".into(), &2.into()));

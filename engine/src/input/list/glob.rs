@@ -11,6 +11,7 @@ use globset::{GlobBuilder, GlobMatcher};
 
 use super::walk::{self, Walk};
 use super::{Error, Hidden, Listing, is_absent};
+use crate::output::commit::SUCCESS;
 
 /// A pattern, split after its longest prefix of literal folders.
 pub(super) struct Glob {
@@ -57,6 +58,7 @@ impl Glob {
     /// Appends all files that match the pattern. Fails if there are none.
     pub(super) fn list(&self, hidden: Hidden, listing: &mut Listing) -> Result<(), Error> {
         let mut walk = Walk::new(hidden, listing);
+        walk.wants_underscores = self.underscores;
         let mut folders = vec![(self.root.clone(), 0)];
         let mut links = BTreeSet::new();
 
@@ -82,7 +84,7 @@ impl Glob {
             }
         }
 
-        let file_count = walk.end()?;
+        let file_count = walk.end(&self.root)?;
         if file_count == 0 {
             let glob = self.spec.clone();
             return Err(Error::NoMatch { glob });
@@ -108,6 +110,9 @@ impl Glob {
         walk: &mut Walk<'_>,
     ) -> Result<Option<PathBuf>, Error> {
         let name = entry.file_name();
+        if name == SUCCESS {
+            walk.markers.push(folder.join(&name));
+        }
         if walk.hidden.hides(name.as_bytes()) && !self.spells_out(&name) {
             return Ok(None);
         }

@@ -7,6 +7,8 @@
 #![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "inputs are listed here")]
 
 mod glob;
+mod hidden;
+mod outputs;
 mod remote;
 mod tables;
 mod walk;
@@ -28,6 +30,8 @@ pub use crate::error::input::Error;
 use crate::row::ReadAt;
 use crate::scratch::{Mapping, map_file};
 use glob::Glob;
+pub use hidden::{Hidden, UnsettledFile};
+pub use outputs::Outputs;
 pub use remote::{ReadRemote, Remote};
 
 /// The spec that means standard input. It is also used as the path of standard input when inputs are sorted.
@@ -194,45 +198,16 @@ fn escape_path(path: &[u8]) -> String {
     out
 }
 
-/// The rule for which names are hidden. Hidden names are skipped when a folder is listed, and wildcards do not match
-/// them.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Hidden {
-    /// Names that begin with `.` or `_`, as in Hadoop's `FileInputFormat`. As in Spark, partitions such as `_batch=7`
-    /// are not hidden.
-    #[default]
-    Hadoop,
-    /// Names that begin with `.`, as in a shell.
-    Shell,
-}
-
-impl Hidden {
-    /// The rule for the job input called `name`. A Dataset's `read_files` gives its inputs the prefix `raw-files-`.
-    pub fn of_input(name: &str) -> Self {
-        if name.starts_with("raw-files-") { Self::Shell } else { Self::Hadoop }
-    }
-
-    /// Whether this rule hides a file or folder called `name`.
-    pub fn hides(self, name: &[u8]) -> bool {
-        if name.starts_with(b"_") {
-            let is_partition = name.contains(&b'=');
-            return self == Self::Hadoop && !is_partition;
-        }
-        name.starts_with(b".")
-    }
-}
-
 /// The inputs of a job, and details of the listing that the user may want to know about.
 #[derive(Debug, Default)]
 pub struct Listing {
     /// The inputs, in order.
     pub inputs: Vec<Input>,
-    /// Number of entries in folders that were skipped because their names begin with `_` or `.`.
+    /// Number of entries in folders that were skipped because they are [hidden](Hidden).
     pub hidden: u64,
     /// Symbolic links that were skipped, because their targets are already listed.
     pub repeated: Vec<PathBuf>,
-    /// Outputs of earlier jobs that were found inside a folder that the user named. They are read as input like any
-    /// other folder.
+    /// Outputs of earlier jobs that were found inside a folder that the user named.
     pub outputs: Vec<PathBuf>,
 }
 
@@ -252,11 +227,10 @@ impl Listing {
 ///
 /// - `-`, standard input, at most once;
 /// - a path that exists: a regular file, a FIFO or device, which is read as a stream, or a folder, which expands to all
-///   files below it. Entries below it whose names begin with `_` or `.` are skipped, such as the `_SUCCESS` of an
-///   earlier job;
+///   files below it. [Hidden] entries below it are skipped, such as the `_SUCCESS` of an earlier job;
 /// - else a glob: `*` and `?` (which do not match `/`), `[a-z]`, `[!a-z]`, `{a,b}`, and `**` for any number of folders.
-///   As in a shell, a matching folder expands to all files below it. Names that begin with `_` or `.` match only if the
-///   pattern spells out this first character.
+///   As in a shell, a matching folder expands to all files below it. Hidden names match only if the pattern spells out
+///   their first character.
 ///
 /// Symbolic links are followed, unless the same spec also reaches their target without a link. A spec lists each input
 /// once. An input that several specs name is listed, and read, once for each of them. Paths need not be UTF-8. For a
@@ -264,8 +238,8 @@ impl Listing {
 ///
 /// # Errors
 ///
-/// Fails if a spec matches nothing, or if a file or folder cannot be listed or read. No input is skipped silently. See
-/// [`Error`].
+/// Fails if a spec matches nothing, if it finds [a job's output among other files](Outputs), or if a file or folder
+/// cannot be listed or read. No input is skipped silently. See [`Error`].
 pub fn list(specs: &[OsString]) -> Result<Vec<Input>, Error> {
     Ok(listing(specs)?.inputs)
 }

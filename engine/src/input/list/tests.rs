@@ -43,7 +43,7 @@ fn names(root: &TempDir, specs: &[&str]) -> Vec<String> {
 
 #[test]
 fn many_specs_are_all_listed_and_the_first_error_is_told() {
-    let root = tree(&["a", "b/c", "b/_hidden"]);
+    let root = tree(&["a", "b/c", "b/.hidden"]);
     let prefix = root.path().display();
     let mut specs: Vec<OsString> = (0..MANY_SPECS).map(|n| format!("{prefix}/{}", ["a", "b"][n % 2]).into()).collect();
     let all = listing(&specs).unwrap();
@@ -179,7 +179,7 @@ fn relative_paths_are_listed_as_typed() {
 
 #[test]
 fn specs_that_name_no_input_are_errors() {
-    let root = tree(&["file", "hidden/_only"]);
+    let root = tree(&["file", "hidden/_SUCCESS"]);
     fs::create_dir(root.path().join("empty")).unwrap();
     let error = |spec: &str| list_in(&root, &[spec]).unwrap_err();
     assert!(matches!(error("nope"), Error::Missing { .. }));
@@ -268,7 +268,7 @@ fn broken_links_are_errors_unless_hidden_or_unmatched() {
         assert_eq!(target, Path::new("gone"));
     }
     assert_eq!(names(&root, &["data/x*"]), ["data/x"]);
-    fs::rename(root.path().join("data/link"), root.path().join("data/_link")).unwrap();
+    fs::rename(root.path().join("data/link"), root.path().join("data/.link")).unwrap();
     assert_eq!(names(&root, &["data"]), ["data/x"]);
 }
 
@@ -329,9 +329,9 @@ fn different_paths_have_different_names() {
 
 #[test]
 fn hidden_entries_and_outputs_are_reported() {
-    let root = tree(&["in/a", "in/_log", "in/.git/x", "in/day1/_SUCCESS", "in/day1/part-00000", "in/_SUCCESS"]);
+    let root = tree(&["in/_logs/a", "in/.git/x", "in/day1/_SUCCESS", "in/day1/part-00000", "in/_SUCCESS"]);
     let seen = listing(&[root.path().join("in").into()]).unwrap();
-    assert_eq!((seen.inputs.len(), seen.hidden), (2, 4));
+    assert_eq!((seen.inputs.len(), seen.hidden), (1, 4));
     assert_eq!(seen.outputs, [root.path().join("in/day1")]);
     let table = tree(&["in/day=1/_SUCCESS", "in/day=1/part-00000"]);
     assert!(listing(&[table.path().join("in").into()]).unwrap().outputs.is_empty());

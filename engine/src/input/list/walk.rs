@@ -4,6 +4,7 @@
 //! Reading a folder also yields the kind of each entry. So a file costs one lookup, for its length, and a subfolder
 //! costs none. The walk does not recurse: only the system's limit on paths bounds its depth.
 
+use std::borrow::Cow;
 use std::collections::HashSet;
 use std::ffi::OsStr;
 use std::fs::{self, DirEntry, FileType, Metadata};
@@ -13,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
-use super::{Error, Hidden, Input, Listing, Source, is_absent, metadata_error};
+use super::{Error, Hidden, Input, Listing, Outputs, Source, is_absent, metadata_error};
 use crate::output::commit::SUCCESS;
 
 /// Number of threads that list folders. Two threads hide most of the time spent waiting for the file system; more
@@ -25,8 +26,9 @@ const FOLDERS_MIN: usize = 8;
 /// Appends all files below `folder`. Fails if there are none.
 pub(super) fn list_folder(folder: &Path, hidden: Hidden, listing: &mut Listing) -> Result<(), Error> {
     let mut walk = Walk::new(hidden, listing);
-    walk.list_below(without_trailing_slashes(folder).to_owned())?;
-    let file_count = walk.end()?;
+    let root = without_trailing_slashes(folder);
+    walk.list_below(root.to_owned())?;
+    let file_count = walk.end(root)?;
     if file_count == 0 {
         let path = folder.to_owned();
         return Err(Error::EmptyFolder { path });
@@ -41,6 +43,10 @@ type Id = (u64, u64);
 /// been found already.
 pub(super) struct Walk<'l> {
     pub(super) hidden: Hidden,
+    /// Whether the user has asked for names that begin with `_`, so that outputs hide none of them.
+    pub(super) wants_underscores: bool,
+    /// The `_SUCCESS` files that were seen.
+    pub(super) markers: Vec<PathBuf>,
     listing: &'l mut Listing,
     /// Number of inputs listed for earlier specs.
     earlier_inputs: usize,
@@ -55,6 +61,8 @@ impl<'l> Walk<'l> {
     pub(super) fn new(hidden: Hidden, listing: &'l mut Listing) -> Self {
         Self {
             hidden,
+            wants_underscores: false,
+            markers: Vec::new(),
             earlier_inputs: listing.inputs.len(),
             listing,
             folders: Vec::new(),
@@ -79,7 +87,6 @@ impl<'l> Walk<'l> {
     /// Goes level by level: the folders of a level are independent of each other, so wide levels are shared out among
     /// threads.
     fn list_below(&mut self, folder: PathBuf) -> Result<(), Error> {
-        let mut named = Some(folder.clone());
         let mut level = vec![folder];
         while !level.is_empty() {
             let mut below = Vec::new();
@@ -89,13 +96,9 @@ impl<'l> Walk<'l> {
                 self.listing.inputs.extend(part.inputs);
                 self.listing.hidden += part.hidden;
                 self.links.extend(part.links);
-                // Report only nested outputs. If the folder that the user named is itself an output, reading it is
-                // intended.
-                let outputs = part.outputs.into_iter().filter(|folder| named.as_ref() != Some(folder));
-                self.listing.outputs.extend(outputs);
+                self.markers.extend(part.markers);
             }
 
-            named = None;
             self.folders.append(&mut level);
             if !self.seen.is_empty() {
                 below = self.mark_seen(below)?;
@@ -105,12 +108,41 @@ impl<'l> Walk<'l> {
         Ok(())
     }
 
-    /// Follows the links. Returns the number of files that were listed.
-    pub(super) fn end(mut self) -> Result<usize, Error> {
+    /// Follows the links. Returns the number of files that were listed. All of them are below `root`.
+    pub(super) fn end(mut self, root: &Path) -> Result<usize, Error> {
         if !self.links.is_empty() {
             self.follow_links()?;
         }
+        self.apply_outputs(root)?;
         Ok(self.listing.inputs.len() - self.earlier_inputs)
+    }
+
+    /// Removes the files that outputs hide, and refuses an output among other files.
+    fn apply_outputs(&mut self, root: &Path) -> Result<(), Error> {
+        let markers: Vec<_> = self.markers.iter().map(|marker| relative(marker, root)).collect();
+        let found = self.listing.inputs.split_off(self.earlier_inputs);
+        let paths: Vec<_> = found.iter().map(|input| relative(&input.path, root)).collect();
+        let outputs = Outputs::new(markers.iter().map(|marker| &**marker), paths.iter().map(|path| &**path));
+
+        let is_data = |path: &str| self.wants_underscores || !outputs.hides(path, self.hidden);
+        let are_data: Vec<bool> = paths.iter().map(|path| is_data(path)).collect();
+        let data = paths.iter().zip(&are_data).filter(|(_, is_data)| **is_data).map(|(path, _)| &**path);
+        if let Some(output) = outputs.first_among_others(data) {
+            return Err(Error::NestedOutput { output: root.join(output) });
+        }
+
+        for (input, is_data) in found.into_iter().zip(are_data) {
+            if is_data {
+                self.listing.inputs.push(input);
+            } else {
+                self.listing.hidden += 1;
+            }
+        }
+
+        let folders = self.markers.iter().filter_map(|marker| marker.parent());
+        let nested = folders.filter(|folder| *folder != root && !is_partition(folder));
+        self.listing.outputs.extend(nested.map(Path::to_owned));
+        Ok(())
     }
 
     fn follow_links(&mut self) -> Result<(), Error> {
@@ -173,6 +205,12 @@ impl<'l> Walk<'l> {
     }
 }
 
+/// The part of `path` below `root`, which it begins with.
+fn relative<'p>(path: &'p Path, root: &Path) -> Cow<'p, str> {
+    let below = path.as_os_str().as_bytes().get(root.as_os_str().len()..).unwrap_or_default();
+    String::from_utf8_lossy(below.strip_prefix(b"/").unwrap_or(below))
+}
+
 pub(super) fn id(metadata: &Metadata) -> Id {
     (metadata.dev(), metadata.ino())
 }
@@ -190,9 +228,7 @@ struct Found {
     inputs: Vec<Input>,
     hidden: u64,
     links: Vec<PathBuf>,
-    /// Outputs of earlier jobs: folders that contain a `_SUCCESS`. Partitions such as `day=7` are excluded, because
-    /// they are meant to be read as part of their table.
-    outputs: Vec<PathBuf>,
+    markers: Vec<PathBuf>,
 }
 
 /// Lists the folders of one level. Returns one result per thread.
@@ -233,11 +269,11 @@ fn list_level(level: &[PathBuf], hidden: Hidden) -> Vec<Result<Found, Error>> {
 fn list_entries(folder: &Path, hidden: Hidden, found: &mut Found) -> Result<(), Error> {
     for entry in read_folder(folder)? {
         let name = entry.file_name();
+        if name == SUCCESS {
+            found.markers.push(folder.join(&name));
+        }
         if hidden.hides(name.as_bytes()) {
             found.hidden += 1;
-            if name == SUCCESS && !is_partition(folder) {
-                found.outputs.push(folder.to_owned());
-            }
             continue;
         }
 

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 
 use gristmill_engine::error::Error;
-use gristmill_engine::input::{Input, Listing, Source};
+use gristmill_engine::input::{Hidden, Input, Listing, Source};
 use gristmill_engine::mem::digest::{Digest, Digester};
 use gristmill_engine::output::table::{self, Append, Care, File, MAX_DIGESTED_BYTES, Selection, Table};
 
@@ -90,6 +90,8 @@ impl<'f> TableSnapshot<'f> {
             return Ok(Appending::new(self.begin_unrecorded(listing)?));
         }
 
+        self.check_settled(listing, named)?;
+
         let mut lists: Vec<&mut Vec<Input>> = Vec::new();
         if named.is_empty() {
             lists.push(&mut listing.inputs);
@@ -109,6 +111,25 @@ impl<'f> TableSnapshot<'f> {
             listing.inputs = named.values().flatten().cloned().collect();
         }
         Ok(Appending::new(append))
+    }
+
+    /// See [`Hidden::check_settled`].
+    fn check_settled(&self, listing: &Listing, named: &Named) -> Result<(), Failure> {
+        let mut specs: Vec<String> = self.specs.values().flatten().cloned().collect();
+        specs.extend(self.flags.input.iter().map(|spec| spec.to_string_lossy().into_owned()));
+        let check = |input_name: &str, files: &[Input]| {
+            let hidden = Hidden::of_input(input_name);
+            let settled = files.iter().try_for_each(|file| hidden.check_settled(&file.name(), &specs));
+            settled.map_err(|e| Failure::Usage(e.to_string()))
+        };
+
+        if named.is_empty() && self.flags.inputs_from.is_none() {
+            check("", &listing.inputs)?;
+        }
+        for (name, files) in named.iter().filter(|(name, _)| self.records(name)) {
+            check(name, files)?;
+        }
+        Ok(())
     }
 
     fn begin_unrecorded(&self, listing: &Listing) -> Result<Append, Failure> {

@@ -52,10 +52,10 @@ pub(crate) fn explain(
     let mut lines = lines(app, &plan, folder, steps.is_some());
     if hidden > 0 {
         let entries = match hidden {
-            1 => "1 file or folder whose name begins".into(),
-            n => format!("{} files or folders whose names begin", grouped(n)),
+            1 => "1 hidden file or folder".into(),
+            n => format!("{} hidden files or folders", grouped(n)),
         };
-        lines.insert(2, ("skipped", format!("{entries} with '_' or '.'")));
+        lines.insert(2, ("skipped", format!("{entries}, such as _SUCCESS or .git")));
     }
 
     if let Some((graph, files)) = &steps {

@@ -120,7 +120,13 @@ impl<E: MasterEnv> Operations<E> {
         let mut all_patterns = Vec::new();
         for (input, patterns) in inputs {
             if is_unrecorded || spec::reads_once(spec, input) {
-                let objects = self.find_or_none(patterns, Hidden::of_input(input), &may_be_empty).await?;
+                let hidden = Hidden::of_input(input);
+                let objects = self.find_or_none(patterns, hidden, &may_be_empty).await?;
+                if !is_unrecorded {
+                    let settled =
+                        objects.iter().try_for_each(|(name, _)| hidden.check_settled(name.as_str(), patterns));
+                    settled.map_err(|e| never(Reason::Input, e.to_string(), ""))?;
+                }
                 found.insert(input.to_string(), objects);
                 all_patterns.extend_from_slice(patterns);
             }

@@ -100,7 +100,7 @@ fn values(matches: &ArgMatches, name: &str) -> Vec<String> {
 pub(super) fn list(client: &Client, pattern: &str) -> Result<Vec<api::FileInfo>, Failure> {
     let found = finish(client.list(pattern))?;
     for key in &found.left_out {
-        say(&format!("skipped '{}': this key in the bucket is not a valid file name", key.escape_debug()));
+        say(&format!("skipped '{}': it is a symbolic link, or its name is not valid in a store", key.escape_debug()));
     }
     Ok(found.files)
 }
