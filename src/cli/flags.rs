@@ -33,12 +33,12 @@ const REPORTING: &str = "Reporting";
 pub(crate) struct JobFlags {
     /// Files, folders, quoted globs ('logs/**/*.gz'), the same in buckets (s3://bucket/logs/), or - for standard input
     ///
-    /// A folder stands for all files below it, except those whose names begin with '_' or '.'. Compressed data is
-    /// recognised by its content and decompressed: gzip, zstd, bzip2, xz, lz4, compress and zlib. Hadoop's snappy and LZ4
-    /// files are recognised by their names. An input that is given twice is read twice, as two documents of the same
-    /// name. A URL such as file:///logs names a path of this machine. URLs with s3://, az:// and gs:// name objects in
-    /// buckets of Amazon S3, Azure and Google Cloud; credentials are read from the environment variables of their own
-    /// tools. Without INPUT, standard input is read unless it is a terminal.
+    /// A folder stands for all files below it, except markers such as _SUCCESS and names that begin with '.'.
+    /// Compressed data is recognised by its content and decompressed: gzip, zstd, bzip2, xz, lz4, compress and zlib.
+    /// Hadoop's snappy and LZ4 files are recognised by their names. An input that is given twice is read twice, as two
+    /// documents of the same name. A URL such as file:///logs names a path of this machine. URLs with s3://, az:// and
+    /// gs:// name objects in buckets of Amazon S3, Azure and Google Cloud; credentials are read from the environment
+    /// variables of their own tools. Without INPUT, standard input is read unless it is a terminal.
     #[arg(id = "job.input", value_name = "INPUT", value_hint = ValueHint::AnyPath)]
     pub(crate) input: Vec<OsString>,
     /// Read the names of inputs from FILE, one per line; - is standard input
