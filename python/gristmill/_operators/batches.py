@@ -10,15 +10,14 @@ from typing import TYPE_CHECKING, Any, Iterable, Iterator, Sequence
 from gristmill._calls.awaiting import awaited
 from gristmill._calls.function import Function
 from gristmill._codec import arrow, libraries, schemas
+from gristmill._codec.array_columns import holds_arrays
 from gristmill._codec.batches import Empty, Rebatcher, formatted
 from gristmill._codec.casts import cast, typed_column
-from gristmill._codec.cells import is_array
 from gristmill._codec.schemas import Columns
 from gristmill._codec.tables import Whole, as_arrow, as_row
 from gristmill._operators.base import Beginning, Each, Operator
 from gristmill._script.context import Scope
 from gristmill._script.failures import UserError
-from gristmill._script.user_warnings import note
 from gristmill._script.values import shown
 from gristmill._task.views import View
 from gristmill._task.writer import Record, Records, Table, UserFunction
@@ -34,8 +33,6 @@ NEXT_KEY = object()
 MAX_GROUP = 2**31 - 1
 # The batch size of the operators for which the user chooses none.
 BATCH_ROWS = 8192
-# Number of a column's first cells that are searched for an array.
-SAMPLED_CELLS = 16
 
 
 class Batches(Operator):
@@ -82,9 +79,13 @@ class Batches(Operator):
             self.send()
 
     def write_view(self, view: View) -> None:
+        # A table would give later functions over rows lists in place of arrays.
+        has_arrays = any(map(holds_arrays, view.computed_columns().values()))
+        must_stay_rows = has_arrays and not self.keeps_tables
+
         batch = None
         try:
-            if view.columns and arrow.is_installed():
+            if view.columns and arrow.is_installed() and not must_stay_rows:
                 batch = view.to_arrow(self.task.streams, self.stacks, self.declared)
         except (TypeError, ValueError):
             pass
@@ -92,8 +93,6 @@ class Batches(Operator):
         if batch is None:
             return self.write(view.records(self.task.streams))
 
-        if not self.keeps_tables:
-            note_arrays(view)
         self.add(batch, may_widen=True, is_borrowed=False)
 
     def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
@@ -154,15 +153,6 @@ class Batches(Operator):
     def call_empty(self) -> None:
         if self.empty is not None and self.out.keeps_tables:
             self.out.write([Empty(self.empty)])
-
-
-def note_arrays(view: View) -> None:
-    for name, cells in view.computed_columns().items():
-        if any(is_array(cell) and cell.ndim for cell in cells[:SAMPLED_CELLS]):
-            note(
-                f"puts the arrays of the column {name!r} into a table, so later functions over "
-                "rows get lists; numpy.asarray makes an array of one"
-            )
 
 
 class Marked(Beginning):

@@ -25,7 +25,7 @@ fn dictionaries_stay_json_whatever_they_hold() {
     assert_eq!(mapped("yield date(2026, 1, 2), Decimal('2.50')", "").silent(), "2026-01-02\t2.50\n");
     mapped("yield 'k', [1j]", "").noted("a value of type complex");
     mapped("yield 'k', (n for n in [1])", "def reduce(k, v): pass").refused("pickled");
-    once("def map(_, line):\n    yield 'k', iter([1])", "--map-only").noted("has no text of its own");
+    once("def map(_, line):\n    yield 'k', iter([1])", "--map-only").refused("has no text of its own");
 }
 
 #[test]
