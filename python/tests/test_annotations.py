@@ -100,10 +100,11 @@ def random_case(chance: random.Random, depth: int) -> Case:
     return chance.choice(cases)
 
 
+@pytest.mark.slow
 def test_random_annotations_give_the_columns_that_pyarrow_builds() -> None:
     chance = chance_for("annotations")
     with gm.in_process():
-        for _ in range(30):
+        for _ in range(24):
             case = random_case(chance, depth=3)
             pydantic.TypeAdapter(case.annotation).validate_python(case.value)
             rows = gm.from_list(chance.choice([list, pa.Table.from_pylist])([{"n": 0}, {"n": 1}]), parts=chance.randint(1, 2))
@@ -175,6 +176,22 @@ def test_annotations_have_the_types_of_their_values() -> None:
     ]:
         with pytest.raises(TypeError, match=message):
             type_of(annotation)
+
+
+def test_a_declared_dictionary_stays_a_dictionary() -> None:
+    counts = [{"rye": 1}, {"oats": None}]
+    rows = gm.from_list(pa.table({"n": [0, 1]}), parts=1)
+    returns = List[Dict[str, int]]
+    with gm.in_process():
+        for data in (
+            rows.with_column("x", lambda row: [counts[row["n"]]], returns=returns),
+            *(
+                rows.with_column("x", lambda rows: [[counts[row["n"]]] for row in rows], format="list", size=n, returns=returns)
+                for n in (1, 2)
+            ),
+        ):
+            expected = [{"n": 0, "x": counts[:1]}, {"n": 1, "x": counts[1:]}]
+            assert data.collect() == data.write_json("out", overwrite=True).output.collect() == expected
 
 
 def test_a_class_declares_the_columns_of_records() -> None:

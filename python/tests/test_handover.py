@@ -103,6 +103,21 @@ def test_a_function_may_reuse_what_it_has_returned_or_received() -> None:
         assert numbers.map(steps).first() == numbers.map(lambda n: steps(n)).first() == [{"n": 3}, {"n": 4}, {"n": 5}]
 
 
+class Cursor:
+    n = 0
+
+
+def test_a_function_with_retries_may_reuse_any_object() -> None:
+    def steps(_: int) -> Iterator[Cursor]:
+        cursor = Cursor()
+        for n in range(3):
+            cursor.n = n
+            yield cursor
+
+    with gm.in_process():
+        assert [cursor.n for cursor in gm.from_list([0]).flat_map(steps, retries=1).collect()] == [0, 1, 2]
+
+
 WORD = re.compile(r"\w+")
 WEIGHTS = {"a": [1]}
 
@@ -242,6 +257,7 @@ def test_a_large_group_keeps_changes_as_a_list_does() -> None:
     assert groups.map_values(lambda rows: (type(rows) is list, changed(rows))).first() == (0, (False, changed([*map(row_of, range(200))])))
 
 
+@pytest.mark.slow
 def test_a_large_group_frees_the_values_that_a_loop_has_left() -> None:
     def most_alive(arrays: Any) -> int:
         references = []

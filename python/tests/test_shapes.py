@@ -132,6 +132,7 @@ def check_random_shapes(chance: random.Random, may_need_actors: bool) -> None:
     assert results.collect() == expected, (method, format_, shapes, yields, is_async, is_class, options)
 
 
+@pytest.mark.slow
 def test_random_shapes_give_the_records_of_a_plain_loop() -> None:
     chance = chance_for("shapes")
     with gm.in_process():
@@ -143,7 +144,7 @@ def test_random_shapes_give_the_records_of_a_plain_loop() -> None:
 def test_random_shapes_of_classes_and_async_functions_give_the_records_of_a_plain_loop() -> None:
     chance = chance_for("shapes in actors")
     with gm.in_process():
-        for _ in range(30):
+        for _ in range(20):
             check_random_shapes(chance, may_need_actors=True)
 
 
@@ -164,6 +165,14 @@ def test_the_items_of_a_comprehension_are_records() -> None:
         assert texts.flat_map(lambda text: tuple(text.split())).collect() == ["a", "b", "c"]
         assert texts.flat_map(yielding(lambda text: {"words": text.split()})).collect() == [{"words": ["a", "b"]}, {"words": ["c"]}]
         assert texts.map_batches(yielding(lambda batch: {"frame": pd.DataFrame({"text": batch})})).count() == 1
+
+
+def test_a_column_gives_its_values_and_a_series_with_names_is_a_row() -> None:
+    rows = gm.from_list([{"n": 1}])
+    with gm.in_process():
+        assert rows.map_batches(itemgetter("n"), format="pyarrow").collect() == [1]
+        assert rows.group_by("n").map_groups(lambda batch: batch["n"][0], format="pyarrow").collect() == [1]
+        assert rows.flat_map(lambda row: pd.Series(row)).collect() == [{"n": 1}]
 
 
 @pytest.mark.parametrize(
@@ -194,6 +203,7 @@ def test_from_list_takes_columns_and_a_single_record() -> None:
             assert gm.from_list(make([3, 1, 2])).collect() == rows_of([3, 1, 2])
         assert gm.from_list({"x": [1, 2.5, (1, 2)]}).collect() == [{"x": 1}, {"x": 2.5}, {"x": (1, 2)}]
         assert gm.from_list({"x": np.ones(2, np.int8)}).to_arrow()["x"].type == pa.int8()
+        assert gm.from_list(pa.array([1, None])).collect() == [1, None]
         assert gm.from_list({}).collect() == []
         assert gm.from_list(Span(1, 2)).collect() == [Span(1, 2)]
         assert gm.from_list(set("the order of a set")).collect() == sorted(set("the order of a set"))

@@ -9,6 +9,7 @@ from __future__ import annotations
 import base64
 import contextlib
 import faulthandler
+import functools
 import os
 import pickle
 import random
@@ -26,8 +27,10 @@ from gristmill._calls.service import Gate
 from gristmill._calls.verdicts import Verdict
 from gristmill._codec.batches import formatted
 from gristmill._codec.classes import dumps
+from gristmill._codec.detached import all_detached
 from gristmill._script import process
 from gristmill._script.context import Scope, Skip
+from gristmill._script.effects import effects_of
 from gristmill._script.failures import Restart, UserError
 from gristmill._script.masking import masked
 from gristmill._script.values import IMMUTABLE, shown
@@ -229,7 +232,15 @@ class Attempts:
             return results
 
         must_end = self.may_fail or bool(self.function.timeout or self.gate)
+        if self.may_reuse_objects:
+            # `Held` does not copy the objects that compare by identity.
+            results = all_detached(results)
         return self.held(iter(results), must_end)
+
+    @functools.cached_property
+    def may_reuse_objects(self) -> bool:
+        effects = effects_of(self.call)
+        return effects.changes and (effects.keeps or effects.is_lazy)
 
     def held(self, results: Iterator[Record], must_end: bool) -> Records:
         """Buffers a generator's results until it ends, so that a live call behaves like one

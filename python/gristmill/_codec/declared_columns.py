@@ -56,6 +56,36 @@ def needs_values(type_: pa.DataType) -> bool:
     return any(is_naive(part) or arrow.name_of(part) in ("map", "struct") for part in parts)
 
 
+@functools.lru_cache(maxsize=1024)
+def has_map(type_: pa.DataType) -> bool:
+    return "map" in map(arrow.name_of, arrow.types_in(type_))
+
+
+def with_dictionaries(field: pa.Field, cell: Any, value: Any) -> Any:
+    """Restores the dictionaries of a value in its cell, where Arrow has given lists of pairs."""
+    if cell is None or not has_map(field.type):
+        return cell
+
+    name = arrow.name_of(field.type)
+    if name == "struct":
+        record = record_of(field, list(cell), value) or {}
+        return {
+            part.name: with_dictionaries(part, cell[part.name], record.get(part.name))
+            for part in field.type
+        }
+
+    container = container_of(field, value)
+    if name == "list":
+        return [with_dictionaries(field.type.value_field, *both) for both in zip(cell, container)]
+    if name != "map" or type(container) is not dict or field.type.key_type.num_fields:
+        return cell
+
+    return {
+        key: with_dictionaries(field.type.item_field, item, original)
+        for (key, item), original in zip(cell, container.values())
+    }
+
+
 def is_naive(type_: pa.DataType) -> bool:
     return arrow.name_of(type_) == "timestamp" and not type_.tz
 

@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Iterable, Iterator
 
-from gristmill._codec import libraries
+from gristmill._codec import libraries, series
+from gristmill._codec.nearest import as_list
 from gristmill._codec.results import are_columns, from_columns
-from gristmill._codec.tables import is_table, rows_of
+from gristmill._codec.tables import is_table, records_of, rows_of
 from gristmill._codec.types import is_record
 from gristmill._script.values import IMMUTABLE, shown
 
@@ -28,13 +29,17 @@ def items_of(result: Any) -> Iterable[Any]:
         return rows_of_mapping(result)
     if is_record(result):
         return (result,)
+    if series.has_named_cells(result):
+        return (series.as_row(result),)
+    if hasattr(result, "to_pylist"):
+        return as_list(result)
 
     if isinstance(result, (str, bytes)):
         raise TypeError(
             f"the function of flat_map returned the string {shown(result)}; "
             "return [text] for one record, or list(text) for a record of each character"
         )
-    items: Iterable[Any] = result
+    items: Iterable[Any] = records_of(result)
     return items
 
 

@@ -44,6 +44,8 @@ def results_of_group(format_: str, batch: Any, result: Any) -> Iterable[Any]:
 
     if series.has_named_cells(result):
         result = [series.as_row(result)]
+    elif hasattr(type(result), "as_py"):
+        result = [result.as_py()]
     elif is_summary(result):
         result = [result]
     return results_of_batch(format_, column=None, batch=batch, result=result)
@@ -115,6 +117,8 @@ def results_of_batch(format_: str, column: str | None, batch: Any, result: Any) 
         return (with_arrays(format_, batch, Whole(materialised(result), schema)),)
     if type(result) is tuple and not are_batch_items(result):
         raise ambiguous_tuple(result)
+    if hasattr(result, "to_pylist"):
+        return (Whole(as_list(result)),)
     if is_from_generator_function(result):
         return yielded(format_, batch, result)
     if type(result) is tuple or hasattr(result, "__next__"):

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from typing import Any, Mapping
 
+from gristmill._codec.nearest import as_list
 from gristmill._codec.results import are_columns, from_columns
+from gristmill._codec.tables import is_table
 from gristmill._codec.types import built_in, is_record
 from gristmill._script.values import shown
 
@@ -20,6 +22,8 @@ def records_meant(given: Any) -> Any:
         return table_of(given) if given else []
     if is_record(given):
         return [given]
+    if hasattr(type(given), "to_pylist") and not is_table(given):
+        return as_list(given)
     if isinstance(given, (set, frozenset)):
         # The order of a set differs from run to run.
         return built_in(given)

@@ -13,7 +13,12 @@ from gristmill._calls.function import Function
 from gristmill._codec import arrow, schemas
 from gristmill._codec.batches import formatted
 from gristmill._codec.cells import INT64
-from gristmill._codec.declared_columns import declared_cast, declared_column
+from gristmill._codec.declared_columns import (
+    declared_cast,
+    declared_column,
+    has_map,
+    with_dictionaries,
+)
 from gristmill._codec.nearest import as_list
 from gristmill._codec.schemas import Columns
 from gristmill._codec.tables import fields_of
@@ -54,7 +59,7 @@ def converter_for(field: pa.Field) -> Callable[[Any], Any]:
             return value
 
         (cell,) = as_list(declared_column(field, [value]))
-        return cell
+        return with_dictionaries(field, cell, value)
 
     return convert
 
@@ -118,12 +123,16 @@ class DeclaredBatches(Declared):
 
     def begin(self) -> None:
         super().begin()
+        self.maps = {name for name, field in self.fields.items() if has_map(field.type)}
         # In an inferred table, each dictionary would get the keys of all others.
-        parts = (part for field in self.fields.values() for part in arrow.types_in(field.type))
-        self.keeps_rows = "map" in map(arrow.name_of, parts)
+        self.keeps_rows = bool(self.maps)
 
     def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
         import pyarrow
+
+        if any(field.name in self.maps and not has_map(field.type) for field in batch.schema):
+            # The function has returned dictionaries, and they stay so whatever their keys are.
+            return self.write(formatted(batch, "list"))
 
         fields = dict(zip(batch.schema.names, batch.schema))
         arrays = dict(zip(batch.schema.names, batch.columns))

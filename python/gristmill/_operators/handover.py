@@ -12,19 +12,9 @@ from typing import Iterator, Sequence
 from gristmill._calls.function import FLAT
 from gristmill._codec.detached import all_detached
 from gristmill._operators.base import Each, Operator
-from gristmill._operators.batches import Batches
-from gristmill._operators.combine import Combine, Summary
-from gristmill._operators.declared import Conform
-from gristmill._operators.reshaping import Explode
-from gristmill._operators.sums import Fold
 from gristmill._script.effects import effects_of
-from gristmill._task.output import Pairs
-from gristmill._task.shuffle import Shuffle
 from gristmill._task.views import View
 from gristmill._task.writer import Records, Table, UserFunction, Writer
-
-# The links that hold the objects of their records. All others pass them on, or encode them at once.
-HOLDERS = (Batches, Combine, Summary, Conform, Fold, Pairs, Shuffle)
 
 
 class Copying(Writer):
@@ -59,7 +49,7 @@ def positions_of_copies(operators: Sequence[Operator], out: Writer) -> Iterator[
     are_shared = False
     may_change = False
     for position, link in enumerate([*operators, out]):
-        if isinstance(link, HOLDERS) and may_change:
+        if link.holds_records and may_change:
             yield position
             are_shared = False
             may_change = False
@@ -67,7 +57,7 @@ def positions_of_copies(operators: Sequence[Operator], out: Writer) -> Iterator[
             return
 
         is_flat = has_several_results(link)
-        repeats_objects = is_flat and getattr(link, "may_share_results", True)
+        repeats_objects = is_flat and getattr(link, "may_share_results", False)
         options = link.function_with_options
         if options and options.needs_actors:
             # The results come from another interpreter, and so are copies.
@@ -86,7 +76,7 @@ def has_several_results(operator: Operator) -> bool:
         return operator.function_with_options.method in FLAT
     if isinstance(operator, Each):
         return operator.resizes and not operator.takes_views
-    return isinstance(operator, Explode)
+    return bool(getattr(operator, "may_share_results", False))
 
 
 def functions_of(operator: Operator) -> Sequence[UserFunction]:
