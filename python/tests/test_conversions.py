@@ -18,7 +18,7 @@ import pandas as pd
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from gristmill._codec import arrow, classes, origins
+from gristmill._codec import classes, libraries
 from gristmill._codec.columns import row_builder
 from gristmill._codec.libraries import as_pandas
 from gristmill._codec.nearest import as_list
@@ -178,28 +178,21 @@ def localised(data: gm.Dataset[Any]) -> gm.Dataset[Any]:
     return data.with_column("local", lambda frame: frame["at"].dt.tz_convert("Asia/Seoul"), format="pandas")
 
 
-def test_each_column_has_the_zone_of_its_origin() -> None:
+def test_each_column_has_its_own_zone() -> None:
     data = localised(events())
     for route in (data, data.filter(lambda row: row["n"]).map_batches(same, format="pandas")):
-        assert route.map(lambda row: (row["at"].day, row["local"].day, row["local"].nanosecond)).collect() == [(1, 2, 1)]
+        assert route.map(lambda row: (row["at"].day, row["local"].day, row["local"].nanosecond)).collect() == [(2, 2, 1)]
     given = gm.from_list(pa.table({"at": pa.array([EVENING], TOKYO)}))
     assert given.map_batches(same, format="numpy").first()["at"].day == 2
 
 
-@pytest.mark.slow
-def test_the_origin_of_a_column_never_shows() -> None:
-    for data in (events().map_batches(same, format="pyarrow"), localised(events()), localised(events()).filter(lambda row: row["n"])):
-        seen = data.map_batches(lambda batch: [batch.schema], format="pyarrow").first()
-        for schema in (seen, data.schema(), data.to_arrow().schema, written(data).schema):
-            assert b"gristmill" not in schema.serialize().to_pybytes()
+def test_a_saved_batch_loses_the_mark_that_earlier_builds_gave_it() -> None:
+    def batch_with(mark: dict[str, str]) -> pa.RecordBatch:
+        schema = pa.schema([pa.field("at", TOKYO, metadata={"a": "b", **mark}), pa.field("to", TOKYO, metadata=mark or None)])
+        return pa.record_batch([[1], [2]], schema=schema)
 
-
-def test_a_batch_without_its_marks_has_its_bytes_again() -> None:
-    schema = pa.schema([("n", pa.string()), pa.field("at", TOKYO, metadata={"a": "b"}), ("to", TOKYO)], {"c": "d"})
-    batch = pa.record_batch([["a", None, "bc"], [1, None, 3], [1, 2, 3]], schema=schema)
-    marked = origins.marked(batch, arrow.depends_on_origin)
-    for rows in (slice(0, 3), slice(0, 1), slice(1, 2)):
-        assert arrow.without_marks(arrow.serialised(marked[rows]).to_pybytes()) == arrow.serialised(batch[rows]).to_pybytes()
+    (batch,) = libraries.batches_of(batch_with({"gristmill.from_file": ""}), keeps_rows=False)
+    assert batch.equals(batch_with({}), check_metadata=True)
 
 
 @pytest.mark.parametrize("cells", [[1, 2.5], [{"a": 1}, {"b": 1}], [("a", 0.5), ("b", 1.5)], [Decimal("1.5"), Decimal("1.25")]], ids=repr)

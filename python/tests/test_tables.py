@@ -68,8 +68,8 @@ def test_no_column_vanishes_because_of_its_name(capsys: pytest.CaptureFixture[st
         with pytest.raises(ValueError, match="'price' is repeated"):
             refused()
     pq.write_table(table, "in.parquet")
-    gm.read_parquet("in.parquet").count()
-    assert "in.parquet has several columns named 'price'" in capsys.readouterr().err
+    with pytest.raises(gm.Error, match=r"in\.parquet has several columns named 'price'"):
+        gm.read_parquet("in.parquet").collect()
 
 
 @pytest.mark.parametrize(

@@ -136,6 +136,11 @@ impl Condition {
     /// null or NaN bound is treated as unknown.
     #[cfg_attr(not(feature = "parquet"), expect(dead_code, reason = "only Parquet has statistics"))]
     pub(crate) fn may_hold(&self, min: &Value<'_>, max: &Value<'_>) -> bool {
+        // Such bounds come from a writer that compares in the wrong order, as signed decimals by unsigned bytes.
+        if compare(min, max) == Some(Ordering::Greater) {
+            return true;
+        }
+
         let is_unknown = |bound: &Value<'_>| *bound == Value::Null || is_nan(bound);
         let holds = |bound: &Value<'_>| is_unknown(bound) || self.holds(bound) != Ok(false);
         match self.operator {
@@ -163,7 +168,7 @@ fn compare(a: &Value<'_>, b: &Value<'_>) -> Option<Ordering> {
     Some(match (a, b) {
         (Value::Int(a), Value::Int(b))
         | (Value::DateTime(a), Value::DateTime(b))
-        | (Value::Instant(a), Value::Instant(b))
+        | (Value::Instant(a) | Value::Zoned(a, _), Value::Instant(b) | Value::Zoned(b, _))
         | (Value::Duration(a), Value::Duration(b)) => a.cmp(b),
         (Value::Text(a), Value::Text(b)) | (Value::Bytes(a), Value::Bytes(b)) => a.cmp(b),
         (Value::Float(a), Value::Float(b)) => a.partial_cmp(b)?,

@@ -18,6 +18,7 @@ mod parse;
 pub(crate) mod schema;
 mod stored;
 pub(crate) mod text;
+mod zone;
 
 use std::borrow::Cow;
 use std::io;
@@ -31,6 +32,7 @@ pub use display::table;
 pub(crate) use filter::FolderColumn;
 pub use filter::{Condition, Operator, Scan};
 pub use parquet::{Batch, Unpacker};
+pub use zone::Zone;
 
 /// Deepest nesting of lists and structs.
 pub const MAX_DEPTH: usize = 64;
@@ -70,6 +72,8 @@ pub enum Value<'v> {
     DateTime(i128),
     /// Nanoseconds since the start of 1970 in UTC.
     Instant(i128),
+    /// An instant in a time zone other than UTC. It compares, and is written as text, like a [`Value::Instant`].
+    Zoned(i128, Zone),
     /// Nanoseconds.
     Duration(i128),
     /// Items of one type.
@@ -84,6 +88,14 @@ impl<'v> Value<'v> {
     /// Borrowed text.
     pub fn text(bytes: &'v [u8]) -> Self {
         Self::Text(bytes.into())
+    }
+
+    /// An instant in a zone, or in UTC if there is none.
+    pub fn instant(nanos: i128, zone: Option<Zone>) -> Self {
+        match zone {
+            Some(zone) => Self::Zoned(nanos, zone),
+            None => Self::Instant(nanos),
+        }
     }
 
     /// The fields of a struct; empty for other values.
@@ -114,6 +126,7 @@ impl<'v> Value<'v> {
             Self::Time(nanos) => Value::Time(*nanos),
             Self::DateTime(nanos) => Value::DateTime(*nanos),
             Self::Instant(nanos) => Value::Instant(*nanos),
+            Self::Zoned(nanos, zone) => Value::Zoned(*nanos, zone.clone()),
             Self::Duration(nanos) => Value::Duration(*nanos),
             Self::List(list) => Value::List(items(list)),
             Self::Tuple(tuple) => Value::Tuple(items(tuple)),

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use super::Value;
+use super::{Value, Zone};
 
 /// Maximum number of columns of an output, and of fields of a nested struct.
 pub(crate) const MAX_FIELDS: usize = 10_000;
@@ -35,7 +35,8 @@ pub(crate) enum Type {
     Date,
     Time(Unit),
     DateTime(Unit),
-    Instant(Unit),
+    /// With the zone that all values share. Without one, the column is in UTC.
+    Instant(Unit, Option<Zone>),
     Duration(Unit),
     List(Box<Type>),
     Tuple(Vec<Type>),
@@ -124,7 +125,8 @@ impl Type {
             Value::Date(_) => Self::Date,
             Value::Time(nanos) => Self::Time(unit(&i128::from(*nanos))),
             Value::DateTime(nanos) => Self::DateTime(unit(nanos)),
-            Value::Instant(nanos) => Self::Instant(unit(nanos)),
+            Value::Instant(nanos) => Self::Instant(unit(nanos), None),
+            Value::Zoned(nanos, zone) => Self::Instant(unit(nanos), Some(zone.clone())),
             Value::Duration(nanos) => Self::Duration(unit(nanos)),
             Value::Tuple(items) if items.len() <= MAX_TUPLE => Self::Tuple(vec![Self::Null; items.len()]),
             Value::List(_) | Value::Tuple(_) => Self::List(Box::default()),
@@ -166,8 +168,13 @@ impl Type {
             (Self::Decimal(scale), Self::Decimal(other_scale)) => *scale = *other_scale.max(scale),
             (Self::Time(unit), Self::Time(other_unit))
             | (Self::DateTime(unit), Self::DateTime(other_unit))
-            | (Self::Instant(unit), Self::Instant(other_unit))
             | (Self::Duration(unit), Self::Duration(other_unit)) => *unit = *other_unit.min(unit),
+            (Self::Instant(unit, zone), Self::Instant(other_unit, other_zone)) => {
+                *unit = *other_unit.min(unit);
+                if zone != other_zone {
+                    *zone = None;
+                }
+            }
             _ => {}
         }
     }
@@ -186,7 +193,7 @@ impl Type {
             Self::Date => "dates",
             Self::Time(_) => "times of day",
             Self::DateTime(_) => "datetimes without a time zone",
-            Self::Instant(_) => "datetimes with a time zone",
+            Self::Instant(..) => "datetimes with a time zone",
             Self::Duration(_) => "durations",
             Self::List(_) => "lists",
             Self::Tuple(_) => "tuples",
@@ -240,7 +247,7 @@ impl Type {
             Self::Date => Value::Date(0),
             Self::Time(unit) => Value::Time(*unit as i64),
             Self::DateTime(unit) => Value::DateTime(*unit),
-            Self::Instant(unit) => Value::Instant(*unit),
+            Self::Instant(unit, zone) => Value::instant(*unit, zone.clone()),
             Self::Duration(unit) => Value::Duration(*unit),
             Self::List(item) => Value::List(vec![item.example()]),
             Self::Tuple(types) => Value::Tuple(types.iter().map(Self::example).collect()),

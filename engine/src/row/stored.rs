@@ -3,7 +3,7 @@
 //! A value is encoded as a one-byte type tag, followed by its content. Numbers and lengths are LEB128, signed ones
 //! after zigzag encoding.
 
-use super::{Batch, MAX_DEPTH, Value};
+use super::{Batch, MAX_DEPTH, Value, Zone};
 use crate::format::chunk::TypedRows;
 use crate::format::records;
 
@@ -38,6 +38,10 @@ impl<'v> Value<'v> {
             Self::Time(nanos) => signed(b't', (*nanos).into(), out),
             Self::DateTime(nanos) => signed(b'l', *nanos, out),
             Self::Instant(nanos) => signed(b'z', *nanos, out),
+            Self::Zoned(nanos, zone) => {
+                bytes(b'Z', zone.name().as_bytes(), out);
+                write_number(to_zigzag(*nanos), out);
+            }
             Self::Duration(nanos) => signed(b'p', *nanos, out),
             Self::List(items) | Self::Tuple(items) => {
                 let tag = if matches!(self, Self::List(_)) { b'[' } else { b'(' };
@@ -225,6 +229,10 @@ impl<'v> Reader<'v> {
             b't' => Value::Time(self.signed()?.try_into().ok()?),
             b'l' => Value::DateTime(self.signed()?),
             b'z' => Value::Instant(self.signed()?),
+            b'Z' => {
+                let name = str::from_utf8(self.bytes()?).ok()?;
+                Value::Zoned(self.signed()?, Zone::named(name)?)
+            }
             b'p' => Value::Duration(self.signed()?),
             b'[' => Value::List(self.items(|reader| reader.value(depth + 1))?),
             b'(' => Value::Tuple(self.items(|reader| reader.value(depth + 1))?),

@@ -19,6 +19,7 @@ fn values() -> impl Strategy<Value = Value<'static>> {
         any::<u128>().prop_map(Value::Uuid),
         (-700_000..2_900_000).prop_map(Value::Date),
         any::<i64>().prop_map(|nanos| Value::Instant(nanos.into())),
+        any::<i64>().prop_map(|nanos| Value::instant(nanos.into(), super::Zone::named("Asia/Tokyo"))),
     ];
     leaf.prop_recursive(3, 20, 4, |inner| {
         let field = ("[a-c]".prop_map(|name| name.into_bytes().into()), inner.clone());

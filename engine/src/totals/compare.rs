@@ -27,7 +27,7 @@ fn compare_others(a: &Value<'_>, b: &Value<'_>) -> Option<Ordering> {
         (Value::Date(a), Value::Date(b)) => a.cmp(b),
         (Value::Time(a), Value::Time(b)) => a.cmp(b),
         (Value::DateTime(a), Value::DateTime(b))
-        | (Value::Instant(a), Value::Instant(b))
+        | (Value::Instant(a) | Value::Zoned(a, _), Value::Instant(b) | Value::Zoned(b, _))
         | (Value::Duration(a), Value::Duration(b)) => a.cmp(b),
         _ => return None,
     })

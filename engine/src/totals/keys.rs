@@ -125,7 +125,9 @@ fn put_other_identity(cell: &Value<'_>, order: Order, out: &mut Vec<u8>) -> Resu
         }
         Value::Date(days) => put_number(tag::DATE, (*days).into(), out),
         Value::DateTime(nanos) if let Ok(n) = i64::try_from(*nanos) => put_number(tag::DATE_TIME, n, out),
-        Value::Instant(nanos) if let Ok(n) = i64::try_from(*nanos) => put_number(tag::INSTANT, n, out),
+        Value::Instant(nanos) | Value::Zoned(nanos, _) if let Ok(n) = i64::try_from(*nanos) => {
+            put_number(tag::INSTANT, n, out)
+        }
         _ if let Some(n) = equal_integer(cell) => put_number(tag::INT, n, out),
         _ => {
             out.push(tag::OTHER);

@@ -14,9 +14,9 @@ from itertools import chain, repeat
 from operator import itemgetter
 from typing import Any, Sequence
 
-from gristmill._calls.copies import PICKLE_PROTOCOL, Pickler, packed, without_marks
-from gristmill._codec.arrow import types_in
-from gristmill._codec.batches import exact_rows
+from gristmill._calls.copies import PICKLE_PROTOCOL, Pickler, packed
+from gristmill._codec.arrow import name_of, types_in
+from gristmill._codec.nearest import as_rows
 from gristmill._script.values import PLAIN
 from gristmill._task.frames import MARSHAL_VERSION
 from gristmill._task.writer import Record
@@ -76,7 +76,7 @@ def of_batch(batch: Record) -> bytes:
     if isinstance(batch, (list, tuple)):
         return encoded(batch) if type(batch) is list else b""
     try:
-        return shortened(without_marks(packed(batch, is_batch=True)))
+        return shortened(packed(batch, is_batch=True))
     except Exception:
         return b""
 
@@ -117,7 +117,7 @@ def of_rows(batch: Record, fields: Sequence[str] | None) -> list[bytes]:
 
     names = [name for name in batch.schema.names if fields is None or name in fields]
     columns = batch.select(names)
-    rows = exact_rows(columns) if names else [{}] * len(batch)
+    rows = as_rows(columns, is_own_in_keys) if names else [{}] * len(batch)
 
     narrow_types = [
         (field.name, str(part))
@@ -127,6 +127,13 @@ def of_rows(batch: Record, fields: Sequence[str] | None) -> list[bytes]:
     ]
     suffix = ascii(sorted(narrow_types)).encode() if narrow_types else b""
     return [argument and argument + suffix for argument in of_records(rows, fields)]
+
+
+def is_own_in_keys(type_: Any) -> bool:
+    """The key of a frame's row has the values of pyarrow, except for the types that pass this."""
+    if getattr(type_, "unit", None) == "ns":
+        return name_of(type_) == "time"
+    return getattr(type_, "tz", None) == "UTC"
 
 
 def flat_values(records: list[Record], fields: Sequence[str] | None) -> list[Any] | None:

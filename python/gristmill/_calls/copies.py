@@ -109,13 +109,6 @@ def packed(value: Record, is_batch: bool = False) -> bytes:
     return with_names(value, data)
 
 
-def without_marks(data: bytes) -> bytes:
-    """A packed batch as it identifies a saved call, which is without the marks of `origins`."""
-    if not data.startswith(ARROW):
-        return data
-    return ARROW + arrow.without_marks(data[len(ARROW) :])
-
-
 def with_names(value: Record, data: bytes) -> bytes:
     if PICKLED_NAN in data:
         with contextlib.suppress(ValueError):

@@ -13,7 +13,7 @@ import marshal
 import struct
 from typing import Any, Dict, FrozenSet, Iterable
 
-from gristmill._calls.copies import packed, packed_if_exact, unpacked, without_marks
+from gristmill._calls.copies import packed, packed_if_exact, unpacked
 from gristmill._calls.function import Function
 from gristmill._calls.outcomes import Outcome
 from gristmill._codec.cells import are_same
@@ -102,7 +102,7 @@ class Journal:
         `context` holds the call's inputs other than the record: the file name and the random seed.
         `data` is the packed record.
         """
-        return self.function_digest + digest_of_call(context, without_marks(data))
+        return self.function_digest + digest_of_call(context, data)
 
     def take(self, key: bytes, record: Record) -> Outcome | None:
         """A saved outcome for this key. Each entry is used once."""

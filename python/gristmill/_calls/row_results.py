@@ -11,9 +11,9 @@ from itertools import groupby
 from typing import Any, Iterator, Sequence
 
 from gristmill._calls.copies import packed, unpacked
-from gristmill._codec import arrow, libraries, origins, series
-from gristmill._codec.batches import exact_rows
+from gristmill._codec import arrow, libraries, series
 from gristmill._codec.cells import as_array, is_array
+from gristmill._codec.nearest import as_rows
 from gristmill._codec.results import (
     length_of,
     results_of_batch,
@@ -55,8 +55,7 @@ def split(format_: str, column: str | None, batch: Record, returned: Any) -> lis
         elif is_array(piece):
             results += [ARRAY + packed(piece[n : n + 1].copy()) for n in range(len(piece))]
         else:
-            table = origins.unmarked(piece)
-            rows = (table.slice(n, 1) for n in range(len(table)))
+            rows = (piece.slice(n, 1) for n in range(len(piece)))
             results += [TABLE + packed(row, is_batch=True) for row in rows]
     return results
 
@@ -84,7 +83,8 @@ def piece_of_column(name: str, batch: Record, returned: Any) -> Any:
     if series.is_series(cells) and has_all_cells:
         cells = series.aligned_with_batch(name, cells, batch)
 
-    is_typed = series.is_series(cells) or hasattr(cells, "to_arrow") or hasattr(cells, "to_pylist")
+    is_pandas = series.is_series(cells) or series.is_pandas_array(cells)
+    is_typed = is_pandas or hasattr(cells, "to_arrow") or hasattr(cells, "to_pylist")
     if is_typed and arrow.is_installed():
         import pyarrow
 
@@ -115,7 +115,7 @@ def names_in(piece: Any) -> set[Any]:
 def cells_in(piece: Any, name: Any) -> list[Any]:
     if type(piece) is not list:
         is_flat = name in piece.schema.names and not piece.schema.field(name).type.num_fields
-        piece = exact_rows(piece.select([name])) if is_flat else [None] * len(piece)
+        piece = as_rows(piece.select([name])) if is_flat else [None] * len(piece)
     return [row.get(name) if type(row) is dict else None for row in piece]
 
 

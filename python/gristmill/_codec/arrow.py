@@ -6,7 +6,7 @@ import functools
 import importlib.util
 from typing import TYPE_CHECKING, Any, Iterable, Iterator
 
-from gristmill._codec import origins
+from gristmill._codec.zones import with_common_zones
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -17,9 +17,6 @@ ROWS = 1 << 16
 # Unused values are not removed from a dictionary of up to this many bytes. Matches `SMALL` in
 # engine/src/row/parquet/dictionary.rs.
 SMALL_DICTIONARY = 64 << 10
-# A metadata key that tells the program to let pyarrow convert this batch to rows. See `OWN_ROWS` in
-# engine/src/row/parquet/metadata.rs.
-OWN_ROWS = b"gristmill.own_rows"
 # The maximum precision of a 128-bit decimal.
 DECIMAL_DIGITS = 38
 
@@ -125,11 +122,6 @@ def all_types(schema: pa.Schema, test: Any) -> bool:
     return all(passes(type_, test) for type_ in schema.types)
 
 
-def depends_on_origin(field: pa.Field) -> bool:
-    """Whether the values of a column in rows depend on whether it comes from a file."""
-    return not passes(field.type, is_simple)
-
-
 def empty_batch(schema: pa.Schema) -> pa.RecordBatch:
     import pyarrow
 
@@ -148,56 +140,26 @@ def serialised(batch: pa.RecordBatch) -> pa.Buffer:
     return sink.getvalue()
 
 
-def parsed(stream: pa.Buffer | memoryview | bytes, has_origins: bool = False) -> pa.RecordBatch:
-    """Parses a stream. With `has_origins`, it marks the columns that come from a file."""
+def parsed(stream: pa.Buffer | memoryview | bytes) -> pa.RecordBatch:
     import pyarrow
 
-    batch = pyarrow.ipc.open_stream(stream).read_next_batch()
-    if OWN_ROWS in (batch.schema.metadata or {}):
-        other_entries = metadata_of(batch.schema)
-        return batch.replace_schema_metadata(other_entries or None)
-    return origins.marked(batch, depends_on_origin) if has_origins else batch
-
-
-def without_marks(stream: bytes) -> bytes:
-    """The stream that the same batch would have without the marks of `origins`."""
-    if origins.FROM_FILE not in stream:
-        return stream
-
-    import pyarrow
-
-    batch = pyarrow.ipc.open_stream(stream).read_next_batch()
-    return bytes(serialised(origins.unmarked(batch)))
+    return pyarrow.ipc.open_stream(stream).read_next_batch()
 
 
 def metadata_of(schema: pa.Schema) -> dict[bytes, bytes]:
-    """The metadata entries that are valid UTF-8, without `OWN_ROWS`.
-
-    The program stores metadata as text.
-    """
+    """The metadata entries that are valid UTF-8. The program stores metadata as text."""
     entries = {}
     for key, value in (schema.metadata or {}).items():
         text = key + b" " + value
         repaired = text.decode("utf-8", "replace").encode()
-        is_utf8 = repaired == text
-        if key != OWN_ROWS and is_utf8:
+        if repaired == text:
             entries[key] = value
     return entries
 
 
-def streams_of(batch: pa.RecordBatch, keeps_marks: bool = True) -> Iterator[pa.Buffer]:
-    """Splits a batch into IPC streams of about `BYTES` and at most `ROWS` rows, for the program.
-
-    Streams that may reach an output must not keep their marks, which the program would write.
-    """
+def streams_of(batch: pa.RecordBatch) -> Iterator[pa.Buffer]:
+    """Splits a batch into IPC streams of about `BYTES` and at most `ROWS` rows, for the program."""
     metadata = metadata_of(batch.schema)
-    has_own_rows = not all(map(origins.is_from_file, filter(depends_on_origin, batch.schema)))
-    if has_own_rows:
-        metadata[OWN_ROWS] = b""
-    # Without `OWN_ROWS`, all columns count as those of a file.
-    if not has_own_rows or not keeps_marks:
-        batch = origins.unmarked(batch)
-
     batch = batch.replace_schema_metadata(metadata or None)
     if len(batch) <= ROWS and batch.get_total_buffer_size() <= BYTES:
         return iter([serialised(batch)])
@@ -269,25 +231,7 @@ def combined(batches: list[pa.RecordBatch]) -> pa.RecordBatch | None:
     except ValueError:
         # The merged dictionary would overflow its index type.
         return None
-    if len(merged) != 1:
-        return None
-
-    def is_only_from_files(field: pa.Field) -> bool:
-        if not depends_on_origin(field):
-            return False
-        return not any(has_own_values(batch, field.name) for batch in batches)
-
-    return origins.marked(merged[0], is_only_from_files)
-
-
-def has_own_values(batch: pa.RecordBatch, name: str) -> bool:
-    """Whether a column has values that do not come from a file. Nulls may stand for any column."""
-    index = batch.schema.get_field_index(name)
-    if index < 0 or batch.column(index).null_count == len(batch):
-        return False
-
-    field = batch.schema.field(index)
-    return depends_on_origin(field) and not origins.is_from_file(field)
+    return merged[0] if len(merged) == 1 else None
 
 
 def concatenated(batches: Iterable[pa.RecordBatch]) -> pa.Table | None:
@@ -303,6 +247,7 @@ def concatenated(batches: Iterable[pa.RecordBatch]) -> pa.Table | None:
             return pyarrow.Table.from_batches(batches)
 
         tables = [pyarrow.Table.from_batches([batch]) for batch in batches]
+        tables = with_common_zones(tables)
         tables = with_plain_types(tables)
         tables = with_common_decimals(tables)
         return pyarrow.concat_tables(tables, promote_options="permissive")

@@ -8,7 +8,7 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Iterator, NamedTuple
 
-from gristmill._codec import arrow, libraries, origins
+from gristmill._codec import arrow, libraries
 from gristmill._codec.nearest import as_rows
 from gristmill._codec.tables import as_arrow, as_dicts, as_frame
 
@@ -79,18 +79,11 @@ def formatted(batch: Any, format_: str) -> Any:
 
     if is_list:
         batch = as_arrow(batch, stacks=format_ == "numpy")
-    else:
-        batch = origins.unmarked(batch)
     if format_ == "polars":
         return libraries.as_polars(batch)
     if format_ == "numpy":
         return libraries.as_arrays(batch)
     return batch
-
-
-def exact_rows(batch: Any) -> Any:
-    """The records of a batch that will become a table again, with all zones and nanoseconds."""
-    return batch if type(batch) is list else as_rows(origins.unmarked(batch))
 
 
 class Empty(NamedTuple):

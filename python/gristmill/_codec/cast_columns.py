@@ -9,9 +9,10 @@ from __future__ import annotations
 import contextlib
 from typing import TYPE_CHECKING, Any
 
-from gristmill._codec import arrow, nested, origins
+from gristmill._codec import arrow, moments, nested, tensors
 from gristmill._codec.conversions import Target, converter
-from gristmill._codec.nearest import NANOSECONDS, as_list
+from gristmill._codec.moments import NANOSECONDS
+from gristmill._codec.nearest import array_of, as_list
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -19,6 +20,8 @@ if TYPE_CHECKING:
 TEXTS = ("string", "large_string")
 INTEGERS = ("int", "uint")
 FLOATS = ("halffloat", "float", "double")
+# The start of 2037, in nanoseconds. pyarrow may ignore summer time after that year.
+END_OF_ZONE_RULES = 2_114_380_800 * 10**9
 # The texts that pyarrow reads as `conversions` does. It would also read "0xFF" as an int8 of -1.
 PLAIN_TEXTS = {
     "integer": r"^-?[0-9]+$",
@@ -38,6 +41,8 @@ def cast_column(
         return array
     if array.null_count == len(array):
         return pyarrow.nulls(len(array), type_)
+    if tensors.is_tensor(array.type):
+        array = tensors.as_lists(array)
     if arrow.name_of(array.type) == "dictionary":
         values = nested.taken(array.dictionary, array.indices)
         return cast_column(field, values, target, type_, is_strict)
@@ -67,10 +72,10 @@ def cast_each(
         array = array.cast("string").cast("float64")
 
     convert = converter(field.name, target, is_strict)
-    values = [convert(value) for value in as_list(array, origins.is_from_file(field))]
+    values = [convert(value) for value in as_list(array)]
     if target.kind == "float":
         return pyarrow.array(values, pyarrow.float64()).cast(type_)
-    return pyarrow.array(values, type_)
+    return array_of(values, type_)
 
 
 def as_categories(name: str, values: pa.Array, type_: pa.DataType) -> pa.Array:
@@ -153,7 +158,8 @@ def cast_by_pyarrow(array: pa.Array, target: Target, type_: pa.DataType) -> pa.A
     if source == kind and kind in ("timestamp", "duration", "time"):
         return in_unit(array, type_)
     if source == "timestamp" and kind == "date":
-        return without_zone(array).cast(type_)
+        clocks = local_times(array)
+        return None if clocks is None else clocks.cast(type_)
     return None
 
 
@@ -178,10 +184,17 @@ def as_integers(floats: pa.Array, target: Target, type_: pa.DataType) -> pa.Arra
     return rounded.cast(type_, safe=False)
 
 
-def without_zone(times: pa.Array) -> pa.Array:
+def local_times(times: pa.Array) -> pa.Array | None:
+    """What the clocks of the column's zone show. None if pyarrow may not know."""
     import pyarrow
+    import pyarrow.compute as pc
 
-    return times.view(pyarrow.timestamp(times.type.unit))
+    type_ = times.type
+    if not type_.tz or type_.tz in moments.UTC_NAMES:
+        return times.view(pyarrow.timestamp(type_.unit))
+
+    latest = pc.max(times.view("int64")).as_py() * NANOSECONDS[type_.unit]
+    return pc.local_timestamp(times) if latest < END_OF_ZONE_RULES else None
 
 
 def in_unit(times: pa.Array, type_: pa.DataType) -> pa.Array:

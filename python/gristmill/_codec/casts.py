@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from gristmill._codec import arrow
+from gristmill._codec import arrow, tensors
 from gristmill._codec.inference import arrow_column
 
 if TYPE_CHECKING:
@@ -48,7 +48,7 @@ def cast(field: pa.Field, cells: Any) -> pa.Array:
         elif cells.null_count == len(cells):
             array = pyarrow.nulls(len(cells), field.type)
         else:
-            array = cells.cast(field.type)
+            array = tensors.cast(cells, field.type)
     except (pyarrow.ArrowException, TypeError, ValueError, OverflowError) as error:
         raise ValueError(
             f"the column {field.name!r} does not fit the type {field.type} of the schema: {error}"

@@ -14,8 +14,8 @@ from decimal import Decimal
 from itertools import chain, repeat
 from typing import TYPE_CHECKING, Any, NamedTuple, Sequence
 
-from gristmill._codec.tags import FIRST_DAY, MAX_DEPTH, with_tags
-from gristmill._codec.types import TAG_MARK, UnsupportedValue, as_json, built_in_equivalent, tagged
+from gristmill._codec.tags import FIRST_DAY, MAX_DEPTH, tagged_with_zone, with_tags
+from gristmill._codec.types import TAG_MARK, UnsupportedValue, as_json, built_in_equivalent
 from gristmill._script.values import PLAIN
 
 if TYPE_CHECKING:
@@ -76,7 +76,7 @@ def packable(value: Any) -> Any:
             return value
         return kind(map(packable, value))
 
-    tag_and_content = tagged(value)
+    tag_and_content = tagged_with_zone(value)
     if tag_and_content:
         tag, content = tag_and_content
         return TAG_MARK, tag, content
@@ -166,12 +166,13 @@ def estimated_bytes(value: Any, depth: int = 0) -> int:
 def is_array(value: object) -> bool:
     """Whether a value is a NumPy array or scalar, or a tensor.
 
-    Masked arrays, tables and Series are excluded, because they may have missing values.
+    Masked arrays, tables and the columns of pandas are excluded, because they may have missing
+    values.
     """
     cls = type(value)
     if not hasattr(cls, "__array__") or not hasattr(cls, "shape"):
         return False
-    return not any(hasattr(cls, name) for name in ("mask", "columns", "to_list"))
+    return not any(hasattr(cls, name) for name in ("mask", "columns", "to_list", "isna"))
 
 
 def as_array(value: Any) -> np.ndarray:

@@ -12,7 +12,7 @@ from itertools import islice, repeat
 from operator import add
 from typing import Any, Callable, Iterable, Iterator
 
-from gristmill._codec.tags import spans_of
+from gristmill._codec.moments import moments_in, spans_of
 from gristmill._codec.types import EPOCH, UTC_EPOCH
 
 # Cells decoded at a time, so that they stay in the CPU cache.
@@ -64,8 +64,8 @@ def cells_of(form: str, data: Any) -> Any:
     """Decodes a column.
 
     `form` is "" for a list, "s" for strings, "f" for floats, "d" for date ordinals, and "l" or "z"
-    for microseconds without a zone or in UTC. For Decimals it is the number of places. Any other
-    form means integers.
+    for microseconds without a zone or in UTC. For another zone it is "Z" and the zone's name, and
+    for Decimals the number of places. Any other form means integers.
     """
     if form == "":
         return data
@@ -79,6 +79,8 @@ def cells_of(form: str, data: Any) -> Any:
     if form in ("l", "z"):
         epoch = UTC_EPOCH if form == "z" else EPOCH
         return map(add, repeat(epoch), spans_of(numbers))
+    if form.startswith("Z"):
+        return moments_in(form[1:], numbers)
     if form == "d":
         return map(date.fromordinal, numbers)
     if form.isdigit():

@@ -8,11 +8,14 @@ from __future__ import annotations
 import math
 import re
 import struct
-from datetime import date, datetime, time, timedelta, timezone
+from datetime import date, datetime, time, timedelta
 from decimal import ROUND_HALF_UP, Context, Decimal
 from typing import Any, Callable, NamedTuple
 
-from gristmill._codec.types import EPOCH, built_in_equivalent, is_missing, is_uuid
+from gristmill._codec import moments
+from gristmill._codec.cells import INT64
+from gristmill._codec.moments import NANOSECONDS
+from gristmill._codec.types import EPOCH, UTC_EPOCH, built_in_equivalent, is_missing, is_uuid, nanos
 from gristmill._script.values import IMMUTABLE, shown
 
 Convert = Callable[[Any], Any]
@@ -30,10 +33,6 @@ BOOLEANS = {
 }
 # The `struct` formats of 16-bit and 32-bit floats.
 FLOAT_FORMATS = {16: "<e", 32: "<f"}
-# The microseconds in each unit of time. Python has no smaller unit.
-MICROSECONDS = {"s": 10**6, "ms": 1000, "us": 1, "ns": 1}
-# The spans that 64 bits of nanoseconds hold.
-MAX_NANOSECOND_SPAN = timedelta(microseconds=2**63 // 1000)
 # It has more digits than any of Arrow's decimals.
 DECIMALS = Context(prec=100, rounding=ROUND_HALF_UP)
 
@@ -51,9 +50,9 @@ class Target(NamedTuple):
     size: int | None = None
     # For decimals: the digits after the point.
     scale: int = 0
-    # For times: a key of `MICROSECONDS`, and whether they have a zone.
+    # For times: a key of `NANOSECONDS`, and the name of their zone.
     unit: str = "us"
-    has_zone: bool = False
+    zone: str | None = None
     # For lists: the `Target` of their items.
     item: Any = None
 
@@ -187,8 +186,6 @@ def to_text(value: Any, _: Target) -> str:
         return value.decode()
     if isinstance(value, Decimal):
         return format(value, "f")
-    if isinstance(value, datetime) and value.utcoffset() is not None:
-        return str(value.astimezone(timezone.utc))
     if isinstance(value, (str, int, float, date, time)) or is_uuid(value):
         return str(value)
     raise Unfit
@@ -216,71 +213,68 @@ def parsed_time(fields: tuple[str | None, ...], target: Target) -> time:
     return time(int(hour), int(minute), int(second), int(microsecond))
 
 
-def parsed_moment(text: str, target: Target) -> datetime:
-    """A time in ISO 8601, as a time in UTC without a zone."""
+def parsed_moment(text: str, target: Target) -> tuple[datetime, timedelta]:
+    """A time in ISO 8601, as what its clock shows, and that clock's offset from UTC."""
     match = MOMENT.fullmatch(text.strip())
     if not match:
         raise Unfit
 
     fields = match.groups()
     year, month, day = map(int, fields[:3])
-    moment = datetime.combine(date(year, month, day), parsed_time(fields[3:7], target))
+    clock = datetime.combine(date(year, month, day), parsed_time(fields[3:7], target))
 
     sign, hours, minutes = fields[7:]
     offset = timedelta(hours=int(hours or 0), minutes=int(minutes or 0))
-    return moment + offset if sign == "-" else moment - offset
+    return clock, -offset if sign == "-" else offset
 
 
-def moment_of(value: Any, target: Target) -> datetime:
-    """A time in UTC, without a zone."""
+def since_1970(value: Any, target: Target) -> int:
+    """In nanoseconds. A time without a zone counts as UTC."""
     if isinstance(value, str):
-        return parsed_moment(value, target)
+        clock, offset = parsed_moment(value, target)
+        return nanos(clock - offset - EPOCH, None)
     if isinstance(value, datetime):
-        if value.utcoffset() is not None:
-            value = value.astimezone(timezone.utc)
-        return datetime.combine(value.date(), value.time())
+        epoch = EPOCH if value.utcoffset() is None else UTC_EPOCH
+        return nanos(datetime.__sub__(value, epoch), value)
     if isinstance(value, date):
-        return datetime.combine(value, time())
+        return nanos(value - EPOCH.date(), None)
     raise Unfit
 
 
-def in_unit(span: timedelta, target: Target) -> timedelta:
-    """Rounds a span down to the target's unit."""
-    if target.unit == "ns" and abs(span) > MAX_NANOSECOND_SPAN:
+def in_unit(nanoseconds: int, target: Target) -> int:
+    """Rounds nanoseconds down to the target's unit."""
+    if target.unit == "ns" and nanoseconds not in INT64:
         raise Unfit
-
-    unit = timedelta(microseconds=MICROSECONDS[target.unit])
-    return span // unit * unit
+    return nanoseconds - nanoseconds % NANOSECONDS[target.unit]
 
 
 def to_timestamp(value: Any, target: Target) -> datetime:
-    moment = EPOCH + in_unit(moment_of(value, target) - EPOCH, target)
-    return moment.replace(tzinfo=timezone.utc) if target.has_zone else moment
+    return moments.moment_of(in_unit(since_1970(value, target), target), target.zone)
 
 
 def to_date(value: Any, target: Target) -> date:
-    return moment_of(value, target).date()
+    if isinstance(value, str):
+        value, _ = parsed_moment(value, target)
+    if not isinstance(value, date):
+        raise Unfit
+    return date(value.year, value.month, value.day)
 
 
 def to_time(value: Any, target: Target) -> time:
     match = TIME.fullmatch(value.strip()) if isinstance(value, str) else None
     if match:
-        clock = parsed_time(match.groups(), target)
-    elif isinstance(value, time) and not value.tzinfo:
-        clock = value
-    elif isinstance(value, datetime):
-        clock = moment_of(value, target).time()
-    else:
-        raise Unfit
+        value = parsed_time(match.groups(), target)
 
-    since_midnight = datetime.combine(EPOCH, clock) - EPOCH
-    return (EPOCH + in_unit(since_midnight, target)).time()
+    is_clock = isinstance(value, time) and not value.tzinfo
+    if not is_clock and not isinstance(value, datetime):
+        raise Unfit
+    return moments.time_of(in_unit(moments.since_midnight(value), target))
 
 
 def to_duration(value: Any, target: Target) -> timedelta:
     if not isinstance(value, timedelta):
         raise Unfit
-    return in_unit(value, target)
+    return moments.duration_of(in_unit(nanos(value, value), target))
 
 
 def to_list(value: Any, target: Target) -> Any:

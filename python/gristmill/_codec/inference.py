@@ -2,8 +2,8 @@
 
 At every depth it chooses the types that the writers choose (engine/src/row/schema.rs), and refuses
 what they refuse. pyarrow converts only values of one kind, because it would silently cast all
-others to the type of the first. Unlike the writers, it keeps a zone that all times of a column
-share, and gives empty dictionaries no placeholder field.
+others to the type of the first. Unlike the writers, it gives empty dictionaries no placeholder
+field.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Callable
 
 from gristmill._codec.arrow import DECIMAL_DIGITS
 from gristmill._codec.cells import as_numbers, name_of
+from gristmill._codec.moments import name_of_zone
 from gristmill._codec.nearest import with_integers
 from gristmill._codec.types import UnsupportedValue, built_in_equivalent, is_missing, is_uuid
 
@@ -221,12 +222,9 @@ def zoned_times(values: list[Any]) -> pa.Array:
     import pyarrow
 
     times = present(values)
-    zone_names = {str(value.tzinfo) for value in times}
-    zone = "UTC"
-    if len(zone_names) == 1:
-        # pyarrow cannot name the zones of every library.
-        with contextlib.suppress(pyarrow.ArrowException, NotImplementedError):
-            zone = pyarrow.array(times[:1]).type.tz
+    zones = {id(value.tzinfo): value.tzinfo for value in times}
+    zone_names = set(map(name_of_zone, zones.values()))
+    zone = zone_names.pop() if len(zone_names) == 1 else "UTC"
     return pyarrow.array(values, pyarrow.timestamp(unit_of(times), zone))
 
 

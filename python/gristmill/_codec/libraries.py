@@ -11,7 +11,7 @@ import functools
 from itertools import chain
 from typing import TYPE_CHECKING, Any, Callable, Iterator, Mapping, NamedTuple
 
-from gristmill._codec import origins
+from gristmill._codec import tensors
 from gristmill._codec.arrow import (
     all_types,
     empty_batch,
@@ -30,9 +30,10 @@ from gristmill._codec.nearest import (
     as_list,
     as_lists,
     has_nanoseconds,
+    refuse_intervals,
     with_short_decimals,
 )
-from gristmill._codec.series import cells_of, is_series
+from gristmill._codec.series import cells_of, is_pandas_array, is_series
 from gristmill._codec.tables import Unsettled, distinct_names, is_table, records_of
 from gristmill._codec.types import NUMPY_TIME_KINDS
 from gristmill._script.user_warnings import note
@@ -46,6 +47,8 @@ if TYPE_CHECKING:
 
 # Arrow's `string` has 32-bit offsets, and so holds less than this many bytes.
 MAX_STRING_BYTES = 1 << 31
+# The columns of saved calls may have this key in their metadata. It has no meaning any more.
+OLD_MARK = b"gristmill.from_file"
 
 
 def batches_of(
@@ -106,7 +109,20 @@ def batches_of(
         batches = map(with_short_strings, batches)
         if like is not None:
             batches = map(functools.partial(with_fields_of, like), batches)
-    return map(functools.partial(origins.inherited, like), batches)
+    return map(without_old_marks, batches)
+
+
+def without_old_marks(batch: pa.RecordBatch) -> pa.RecordBatch:
+    import pyarrow
+
+    schema = batch.schema
+    for index, field in enumerate(batch.schema):
+        metadata = field.metadata or {}
+        if metadata.pop(OLD_MARK, None) is not None:
+            unmarked = field.with_metadata(metadata) if metadata else field.remove_metadata()
+            schema = schema.set(index, unmarked)
+            batch = pyarrow.RecordBatch.from_arrays(batch.columns, schema=schema)
+    return batch
 
 
 def returned_records(table: Any, like: pa.Schema | None) -> Any:
@@ -127,7 +143,11 @@ def returned_records(table: Any, like: pa.Schema | None) -> Any:
 
     rows = records_of(table)
     for field in like:
-        if field.name in table.columns and depends_on_library(field.type):
+        if field.name not in table.columns:
+            continue
+
+        refuse_intervals(field)
+        if depends_on_library(field.type):
             batches = batches_of(table[[field.name]], keeps_rows=True, like=like)
             cells = (cell for batch in batches or () for cell in as_lists(batch)[0])
             for row, cell in zip(rows, cells):
@@ -153,6 +173,12 @@ def settled(table: Unsettled, keeps_rows: bool, warns: bool = False) -> pa.Recor
     """
     batch = table.batch
     for name, cells in table.cells.items():
+        holds_arrays = name_of(batch.schema.field(name).type) != "null"
+        if holds_arrays and keeps_rows:
+            return None
+        if holds_arrays:
+            continue
+
         try:
             column = arrow_column(name, cells)
         except (TypeError, ValueError):
@@ -390,6 +416,11 @@ def may_have_become(original: pa.DataType, returned: pa.DataType) -> bool:
     if "[s" in str(returned) and "[s" not in str(storage_type):
         return False
 
+    if tensors.is_tensor(original) and layout_of(returned) == layout_of(
+        tensors.lists_type(original)
+    ):
+        return True
+
     has_same_layout = original == returned or layout_of(storage_type) == layout_of(returned)
     return has_same_layout and is_ordered(original) == is_ordered(returned)
 
@@ -418,7 +449,7 @@ def with_fields_of(like: pa.Schema, batch: pa.RecordBatch) -> pa.RecordBatch:
             if is_null or has_lost_map:
                 array = array_of(as_list(array), type_)
             elif has_changed:
-                array = array.cast(type_)
+                array = tensors.cast(array, type_)
         except (pyarrow.ArrowException, TypeError, ValueError):
             return field, array
 
@@ -491,6 +522,10 @@ def from_array(name: str, values: Any, like: pa.Array | None = None) -> Any:
     """
     import pyarrow
 
+    if is_pandas_array(values):
+        import pandas
+
+        values = pandas.Series(values)
     if is_series(values):
         values = from_series(values, like=None)
 
@@ -515,6 +550,8 @@ def from_array(name: str, values: Any, like: pa.Array | None = None) -> Any:
 
     if values.ndim > 1:
         like_items = None
+        if like is not None and tensors.is_tensor(like.type):
+            like = tensors.as_lists(like)
         if like is not None and name_of(like.type) == "fixed_size_list":
             like_items = like.flatten()
 
@@ -618,6 +655,9 @@ def as_arrays(batch: pa.RecordBatch) -> dict[str, np.ndarray]:
     import numpy
 
     def array(column: pa.Array) -> np.ndarray:
+        if tensors.is_tensor(column.type):
+            column = tensors.as_lists(column)
+
         name = name_of(column.type)
         if name == "fixed_size_list" and not column.null_count:
             inner = array(column.flatten())

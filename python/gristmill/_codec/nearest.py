@@ -1,4 +1,5 @@
 """Turns an Arrow column into the nearest Python values. `inference.arrow_column` is the reverse.
+They are the values that the program gives (engine/src/row/parquet/values.rs).
 
 Also has the workarounds for values that Python or a library cannot represent: nanosecond times and
 256-bit decimals, even if nested.
@@ -6,42 +7,22 @@ Also has the workarounds for values that Python or a library cannot represent: n
 
 from __future__ import annotations
 
-from datetime import datetime, time, timedelta
 from typing import TYPE_CHECKING, Any, Callable
 
+from gristmill._codec import moments, tensors
 from gristmill._codec.arrow import DECIMAL_DIGITS, name_of, types_in
 from gristmill._codec.columns import row_builder
-from gristmill._codec.origins import is_from_file
-from gristmill._codec.tags import MICROSECOND
-from gristmill._codec.types import EPOCH, UTC_EPOCH
-from gristmill._script.user_warnings import note
+from gristmill._codec.moments import time_of as time_of
+from gristmill._script.failures import UserError
 
 if TYPE_CHECKING:
     import pyarrow as pa
 
-Convert = Callable[[Any], Any]
-NANOSECONDS = {"s": 10**9, "ms": 10**6, "us": 1000, "ns": 1}
-
-
-class Time(time):
-    """A time of day that also has nanoseconds, like the timestamps of pandas."""
-
-    nanosecond = 0
-
-    def __reduce_ex__(self, _: object) -> tuple[Any, ...]:
-        return time_of, (with_integers(self),)
-
-
-def time_of(nanoseconds: int) -> time:
-    seconds, fraction = divmod(nanoseconds, 10**9)
-    microsecond, nanosecond = divmod(fraction, 1000)
-    fields = (seconds // 3600, seconds // 60 % 60, seconds % 60, microsecond)
-    if not nanosecond:
-        return time(*fields)
-
-    precise = Time(*fields)
-    precise.nanosecond = nanosecond
-    return precise
+# Whether this module converts a type itself. pyarrow converts the others.
+IsOwn = Callable[[Any], bool]
+# The entry of a field's metadata that marks Parquet's intervals. See
+# engine/src/row/parquet/annotations.rs.
+INTERVAL = (b"gristmill.parquet_type", b"INTERVAL")
 
 
 def with_leaves(type_: pa.DataType, leaf: Callable[[pa.DataType], pa.DataType]) -> pa.DataType:
@@ -71,67 +52,100 @@ def has_nanoseconds(type_: pa.DataType) -> bool:
     return "time64[ns]" in str(type_) and name_of(type_) not in ("dictionary", "extension")
 
 
-def as_rows(batch: pa.RecordBatch | pa.Table) -> list[dict[str, Any]]:
+def differs_from_pyarrow(type_: pa.DataType) -> bool:
+    if hasattr(type_, "storage_type"):
+        return bool(type_.extension_name != "arrow.uuid")
+
+    has_zone = getattr(type_, "tz", None) is not None
+    return has_zone or getattr(type_, "unit", None) == "ns" or str(type_) == "halffloat"
+
+
+def as_rows(
+    batch: pa.RecordBatch | pa.Table, is_own: IsOwn = differs_from_pyarrow
+) -> list[dict[str, Any]]:
     if not batch.num_columns:
         return [{} for _ in range(len(batch))]
 
     make_rows = row_builder(batch.num_columns)
-    return make_rows(zip(*as_lists(batch)), *batch.schema.names)
+    return make_rows(zip(*as_lists(batch, is_own)), *batch.schema.names)
 
 
-def as_lists(batch: pa.RecordBatch | pa.Table) -> list[list[Any]]:
+def as_lists(
+    batch: pa.RecordBatch | pa.Table, is_own: IsOwn = differs_from_pyarrow
+) -> list[list[Any]]:
     """The cells that each column has in rows."""
-    columns = zip(batch.schema, batch.columns)
-    return [as_list(column, is_from_file(field)) for field, column in columns]
+    for field in batch.schema:
+        refuse_intervals(field)
+    return [as_list(column, is_own) for column in batch.columns]
 
 
-def as_list(column: pa.Array | pa.ChunkedArray, from_file: bool = False) -> list[Any]:
+def refuse_intervals(field: pa.Field) -> None:
+    if INTERVAL in (field.metadata or {}).items():
+        raise UserError(
+            f"column {field.name} has intervals, whose months a row cannot hold; drop it"
+        )
+    for n in range(field.type.num_fields):
+        refuse_intervals(field.type.field(n))
+
+
+def as_list(column: pa.Array | pa.ChunkedArray, is_own: IsOwn = differs_from_pyarrow) -> list[Any]:
     """The values of a column.
 
-    They are pyarrow's, except that times of day keep their nanoseconds, and that UTC is always
-    `timezone.utc`. With `from_file`, they are those of the program: see `origins`.
+    They are pyarrow's, except for times (see `moments`) and extension types.
     """
     type_ = column.type
-    if not any(differs_from_pyarrow(part, from_file) for part in types_in(type_)):
+    if not any(map(is_own, types_in(type_))):
         return list(column.to_pylist())
     if hasattr(column, "chunks"):
-        return [cell for chunk in column.chunks for cell in as_list(chunk, from_file)]
+        return [cell for chunk in column.chunks for cell in as_list(chunk, is_own)]
 
     name = name_of(type_)
-    if name == "extension" and from_file:
-        return as_list(column.storage, from_file)
+    if name == "extension" and is_own(type_):
+        return as_list(without_extension(column), is_own)
     if name == "dictionary":
-        return as_list(column.dictionary_decode(), from_file)
+        return as_list(column.dictionary_decode(), is_own)
     if name == "struct":
-        return with_nulls(column, as_dictionaries(column, from_file))
+        return with_nulls(column, as_dictionaries(column, is_own))
     if name in ("list", "large_list", "fixed_size_list", "map"):
-        return with_nulls(column, as_item_lists(column, from_file))
-    if name not in ("timestamp", "duration", "time"):
-        return list(column.to_pylist())
-
-    convert = time_converter(type_, from_file)
-    counts = column.view("int64").to_pylist()
-    return [None if count is None else convert(count) for count in counts]
-
-
-def differs_from_pyarrow(type_: pa.DataType, from_file: bool) -> bool:
-    if hasattr(type_, "storage_type"):
-        return from_file and type_.extension_name != "arrow.uuid"
-
-    unit = getattr(type_, "unit", None)
-    zone = getattr(type_, "tz", None)
-    if unit == "ns":
-        return from_file or name_of(type_) == "time"
-    return zone == "UTC" or (from_file and zone is not None)
+        return with_nulls(column, as_item_lists(column, is_own))
+    if name == "halffloat":
+        return list(column.cast("float64").to_pylist())
+    if name in ("timestamp", "duration", "time"):
+        return with_nulls(column, as_times(column))
+    return list(column.to_pylist())
 
 
-def as_dictionaries(column: pa.StructArray, from_file: bool) -> list[Any]:
-    fields = [as_list(field, from_file) for field in column.flatten()]
+def without_extension(column: pa.Array) -> pa.Array:
+    if tensors.is_tensor(column.type):
+        return tensors.as_lists(column)
+    if column.type.extension_name == "arrow.bool8":
+        return column.storage.cast("bool")
+    return column.storage
+
+
+def as_times(column: pa.Array) -> list[Any]:
+    """The cells of a column of times of 64 bits. A missing one counts as zero."""
+    type_ = column.type
+    counts = column.view("int64").fill_null(0).to_pylist()
+    factor = moments.NANOSECONDS[type_.unit]
+    nanoseconds = [count * factor for count in counts]
+
+    name = name_of(type_)
+    if name == "time":
+        return list(map(time_of, nanoseconds))
+    if name == "duration":
+        return list(map(moments.duration_of, nanoseconds))
+    zone_name = type_.tz
+    return [moments.moment_of(count, zone_name) for count in nanoseconds]
+
+
+def as_dictionaries(column: pa.StructArray, is_own: IsOwn) -> list[Any]:
+    fields = [as_list(field, is_own) for field in column.flatten()]
     make_rows = row_builder(len(fields))
     return make_rows(zip(*fields), *(field.name for field in column.type))
 
 
-def as_item_lists(column: pa.Array, from_file: bool) -> list[Any]:
+def as_item_lists(column: pa.Array, is_own: IsOwn) -> list[Any]:
     offsets: Any
     if name_of(column.type) == "fixed_size_list":
         rows = range(column.offset, column.offset + len(column) + 1)
@@ -145,10 +159,10 @@ def as_item_lists(column: pa.Array, from_file: bool) -> list[Any]:
     first = offsets[0]
     values = column.values.slice(first, offsets[-1] - first)
     if name_of(column.type) == "map":
-        keys, cells = (as_list(part, from_file) for part in values.flatten())
+        keys, cells = (as_list(part, is_own) for part in values.flatten())
         items = list(zip(keys, cells))
     else:
-        items = as_list(values, from_file)
+        items = as_list(values, is_own)
     return [items[start - first : end - first] for start, end in zip(offsets, offsets[1:])]
 
 
@@ -159,34 +173,14 @@ def with_nulls(column: pa.Array, cells: list[Any]) -> list[Any]:
     return [cell if is_valid else None for cell, is_valid in zip(cells, are_valid)]
 
 
-def time_converter(type_: pa.DataType, from_file: bool) -> Convert:
-    name = name_of(type_)
-    if name == "time" and not from_file:
-        return time_of
-
-    factor = NANOSECONDS[type_.unit]
-    epoch = UTC_EPOCH if getattr(type_, "tz", None) else EPOCH
-
-    def span(count: int) -> timedelta:
-        microseconds, lost = divmod(count * factor, 1000)
-        if lost:
-            note("cuts the nanoseconds of a Parquet input's times, which Python's own types lack")
-        return MICROSECOND * microseconds
-
-    def moment(count: int) -> datetime:
-        return epoch + span(count)
-
-    if name == "time":
-        return lambda count: moment(count).time()
-    return span if name == "duration" else moment
-
-
 def array_of(values: list[Any], type_: pa.DataType) -> pa.Array:
     """Builds a column of a known type from the values of `as_list`."""
     import pyarrow
 
-    if getattr(type_, "extension_name", None) == "arrow.fixed_shape_tensor":
-        return pyarrow.ExtensionArray.from_storage(type_, array_of(values, type_.storage_type))
+    if tensors.is_tensor(type_):
+        return tensors.cast(array_of(values, tensors.lists_type(type_)), type_)
+    if getattr(type_, "extension_name", None) == "arrow.bool8":
+        return type_.wrap_array(pyarrow.array(values, "bool").cast("int8"))
     if has_nanoseconds(type_):
         values = with_integers(values)
     return pyarrow.array(values, type_)
@@ -196,9 +190,8 @@ def with_integers(value: Any) -> Any:
     """Replaces each `Time` with its nanoseconds since midnight, which pyarrow accepts for a
     `time64[ns]` column.
     """
-    if isinstance(value, Time):
-        seconds = (value.hour * 60 + value.minute) * 60 + value.second
-        return seconds * 10**9 + value.microsecond * 1000 + value.nanosecond
+    if isinstance(value, moments.Time):
+        return moments.since_midnight(value)
     if type(value) is dict:
         return {key: with_integers(item) for key, item in value.items()}
     if type(value) in (list, tuple):

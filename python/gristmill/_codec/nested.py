@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Iterator, Mapping, Sequence
 
-from gristmill._codec import arrow, origins
+from gristmill._codec import arrow, tensors
 from gristmill._codec.nearest import with_leaves
 
 if TYPE_CHECKING:
@@ -28,7 +28,9 @@ def item_field(field: pa.Field) -> pa.Field:
         return field
 
     list_type = getattr(field.type, "storage_type", field.type)
-    return child_of(field, list_type.value_field.with_name(field.name))
+    if tensors.is_tensor(field.type):
+        list_type = tensors.lists_type(field.type)
+    return list_type.value_field.with_name(field.name).with_nullable(True)
 
 
 def struct_fields(field: pa.Field, separator: str | None) -> list[pa.Field]:
@@ -42,14 +44,8 @@ def struct_fields(field: pa.Field, separator: str | None) -> list[pa.Field]:
     for index in range(field.type.num_fields):
         child = field.type.field(index)
         name = name_of_field(field.name, child.name, separator)
-        fields.append(child_of(field, child.with_name(name)))
+        fields.append(child.with_name(name).with_nullable(True))
     return fields
-
-
-def child_of(parent: pa.Field, child: pa.Field) -> pa.Field:
-    """A nested field as a column. It has its parent's origin, and is null where that is."""
-    child = child.with_nullable(True)
-    return origins.toggled(child) if origins.is_from_file(parent) else child
 
 
 def name_of_field(column: str, field: str, separator: str | None) -> str:
@@ -129,6 +125,8 @@ def as_lists(array: pa.Array) -> pa.Array:
 
     if arrow.name_of(array.type) == "null":
         return pyarrow.nulls(len(array), pyarrow.list_(pyarrow.null()))
+    if tensors.is_tensor(array.type):
+        return tensors.as_lists(array)
     return getattr(array, "storage", array)
 
 

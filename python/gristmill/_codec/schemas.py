@@ -13,6 +13,7 @@ from gristmill._codec import arrow, libraries
 from gristmill._codec.batches import formatted
 from gristmill._codec.casts import typed_column
 from gristmill._codec.cells import are_same
+from gristmill._codec.declared_columns import declared_cast, declared_column
 from gristmill._codec.inference import arrow_column
 from gristmill._codec.nearest import as_list
 from gristmill._codec.tables import as_dicts, columns_of
@@ -133,8 +134,11 @@ def array_for(name: str, cells: list[Any], columns: Columns, stacks: bool) -> pa
     field = field_of(name, column) if column.origin >= OF_TABLE else None
     if field is not None:
         with contextlib.suppress(ValueError):
+            if column.origin == DECLARED:
+                return declared_column(field, cells)
+
             array = typed_column(field, cells)
-            if column.origin == DECLARED or are_same(as_list(array), cells):
+            if are_same(as_list(array), cells):
                 return array
     return arrow_column(name, cells, stacks)
 
@@ -187,7 +191,7 @@ def widened(array: pa.Array, wanted: pa.Field, origin: int) -> pa.Array:
 
     if origin == DECLARED:
         try:
-            return array.cast(wanted.type)
+            return declared_cast(wanted, array)
         except (pyarrow.ArrowException, TypeError, ValueError):
             pass
 

@@ -19,6 +19,11 @@ def is_series(value: object) -> bool:
     return hasattr(type(value), "iloc") and not hasattr(type(value), "columns")
 
 
+def is_pandas_array(value: object) -> bool:
+    """Whether a value is a column of pandas without labels, such as `series.array` or an index."""
+    return hasattr(type(value), "isna") and not hasattr(type(value), "iloc")
+
+
 def has_named_cells(value: Any) -> bool:
     """Whether a value is a Series whose labels are names of columns, such as `frame.sum()` or
     `frame.iloc[0]`.
@@ -31,7 +36,7 @@ def has_named_cells(value: Any) -> bool:
 
 
 def cells_of(series: pd.Series) -> list[Any]:
-    """Converts a Series to a list. Every value that pandas considers missing becomes None."""
+    """Converts a column of pandas to a list. Every value that it considers missing becomes None."""
     return [
         None if is_missing else cell for cell, is_missing in zip(series.tolist(), series.isna())
     ]

@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from itertools import chain
-from types import GeneratorType
 from typing import TYPE_CHECKING, Any, Iterable, NamedTuple, Sequence
 
 from gristmill._codec.cells import INT64
 from gristmill._codec.inference import arrow_column as arrow_column
-from gristmill._codec.nearest import as_rows
+from gristmill._codec.nearest import as_list, as_rows
 from gristmill._codec.types import built_in_equivalent, is_record
-from gristmill._script.user_warnings import warn
 from gristmill._script.values import shown
 
 if TYPE_CHECKING:
@@ -20,11 +19,11 @@ if TYPE_CHECKING:
 
 UINT64 = range(2**64)
 EXACT_FLOATS = range(-(2**53), 2**53 + 1)
-# Common return types of `flat_map` functions that are known not to be tables.
-ITERABLES = {list, tuple, set, str, range, map, zip, GeneratorType}
 # An object is a table if it has `columns` and one of these attributes. They identify pyarrow,
 # pandas, Polars, DuckDB and any library that exports to Arrow.
 METHODS = ("to_pylist", "iloc", "to_dicts", "sink_parquet", "__arrow_c_stream__", "fetchall")
+# Matches the text of a type of Polars that has nanoseconds, at any depth.
+POLARS_NANOSECONDS = re.compile(r"time_unit='ns'|\bTime\b")
 
 
 class Whole(NamedTuple):
@@ -35,7 +34,7 @@ class Whole(NamedTuple):
 
     table: Any
     # The schema of the function's input batch. It is used to restore any types that the table's
-    # library cannot represent, and the origins of the columns.
+    # library cannot represent.
     like: pa.Schema | None = None
 
 
@@ -50,7 +49,7 @@ class Unsettled(NamedTuple):
     saved in checkpoints refer to this class by its module and name.
     """
 
-    # It has a column of nulls in the place of each column of `cells`.
+    # In the place of each column of `cells` it has nulls or, for `array_columns`, lists.
     batch: pa.RecordBatch
     cells: dict[str, list[Any]]
 
@@ -111,12 +110,13 @@ def rows_of(table: Any) -> list[dict[Any, Any]]:
     if is_pandas:
         return rows_of_frame(table)
 
-    is_polars = hasattr(cls, "to_dicts")
-    if is_polars:
-        return list(table.to_dicts())
-
     is_duckdb = hasattr(cls, "fetchall")
-    if is_duckdb:
+    is_polars = hasattr(cls, "to_dicts") and not is_duckdb
+    if is_polars:
+        return rows_of_polars(table)
+
+    # `fetchall` would cut nanoseconds.
+    if is_duckdb and "_NS" not in str(table.types):
         names = distinct_names(table.columns)
         return [dict(zip(names, row)) for row in table.fetchall()]
 
@@ -132,7 +132,7 @@ def rows_of(table: Any) -> list[dict[Any, Any]]:
 def without_index(frame: pd.DataFrame) -> pd.DataFrame:
     """Removes a frame's index.
 
-    As with pyarrow's `Table.from_pandas`, a named index becomes a column.
+    It becomes columns, as with `reset_index`, unless it only numbers the rows or repeats a column.
     """
     index = frame.index
     names = distinct_names(frame.columns)
@@ -144,16 +144,54 @@ def without_index(frame: pd.DataFrame) -> pd.DataFrame:
     levels = [name for name in index.names if name is not None and not is_copy.get(name)]
     distinct_names([*levels, *names])  # Raises if a name is repeated.
 
-    unnamed_levels = [n for n, name in enumerate(index.names) if name is None]
-    has_unnamed_labels = any(not has_integers(index.get_level_values(n)) for n in unnamed_levels)
-    if has_unnamed_labels and len(frame):
-        warn(
-            "the index of a data frame has no name, so it was left out; to keep it, write "
-            "frame.rename_axis('name')"
-        )
+    if has_unnamed_labels(frame):
+        return without_index(with_named_index(frame))
     if levels:
         frame = frame.reset_index(levels)
     return frame.reset_index(drop=True)
+
+
+def has_unnamed_labels(frame: pd.DataFrame) -> bool:
+    return any(holds_labels(frame, level) for level in range(frame.index.nlevels))
+
+
+def holds_labels(frame: pd.DataFrame, level: int) -> bool:
+    """Whether a level of a frame's index has no name, but says more than row numbers."""
+    if frame.index.names[level] is not None:
+        return False
+
+    labels = frame.index.get_level_values(level)
+    return len(labels) > 0 and not has_integers(labels)
+
+
+def with_named_index(frame: pd.DataFrame) -> pd.DataFrame:
+    """Gives the labels the names that `reset_index` would give them."""
+    names = list(frame.index.names)
+    is_index_free = len(names) == 1 and "index" not in frame.columns
+    for level in range(len(names)):
+        if holds_labels(frame, level):
+            names[level] = "index" if is_index_free else f"level_{level}"
+    return frame.rename_axis(names)
+
+
+def rows_of_polars(frame: Any) -> list[dict[Any, Any]]:
+    rows: list[dict[Any, Any]] = frame.to_dicts()
+    for name, dtype in frame.schema.items():
+        if may_have_nanoseconds(dtype):
+            for row, cell in zip(rows, cells_of_polars(frame[name])):
+                row[name] = cell
+    return rows
+
+
+def cells_of_polars(series: Any) -> list[Any]:
+    """Converts a Series of Polars to a list. Its own `to_list` cuts nanoseconds."""
+    if may_have_nanoseconds(series.dtype):
+        return as_list(series.to_arrow())
+    return list(series.to_list())
+
+
+def may_have_nanoseconds(polars_type: object) -> bool:
+    return bool(POLARS_NANOSECONDS.search(str(polars_type)))
 
 
 def rows_of_frame(frame: pd.DataFrame) -> list[dict[Any, Any]]:
@@ -173,7 +211,10 @@ def records_of(value: Any) -> Any:
 
     is_series = hasattr(type(value), "iloc")
     if is_series and has_labels(value.index):
-        warn("the index of a Series was left out; to get rows with it, write series.reset_index()")
+        raise TypeError(
+            "the index of a Series has labels, which would be lost; write series.reset_index() for "
+            "rows with them, or series.tolist() for the values alone"
+        )
     return value
 
 
@@ -188,16 +229,6 @@ def has_integers(index: pd.Index) -> bool:
     return index.dtype.kind in "iu"
 
 
-def items_of(result: Any) -> Any:
-    """The items that `flat_map` emits for a return value.
-
-    A table yields its rows; iterating it would yield columns or their names.
-    """
-    if type(result) in ITERABLES:
-        return result
-    return rows_of(result) if is_table(result) else result
-
-
 def fields_of(record: Any) -> Any:
     if type(record) is dict:
         return record
@@ -207,7 +238,7 @@ def fields_of(record: Any) -> Any:
 
 
 def missing_column(name: object, names: Iterable[object], advice: str = "") -> KeyError:
-    advice = advice or "in JSON, read_json(columns=[...]) gives None for a missing field"
+    advice = advice or "for a field that records may lack, use with_column and row.get"
     listed = ", ".join(map(repr, names))
     return KeyError(f"column {name!r} not found; the columns are {listed}; {advice}")
 

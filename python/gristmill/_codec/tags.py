@@ -12,10 +12,13 @@ from collections import defaultdict
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from itertools import chain, islice, repeat
-from operator import add, attrgetter, floordiv, itemgetter, length_hint, mul, sub
+from operator import add, attrgetter, floordiv, itemgetter, length_hint, mod, mul, sub
 from typing import Any, Callable, Iterable, Iterator
 
+from gristmill._codec import moments
+from gristmill._codec.moments import MICROSECOND, spans_of
 from gristmill._codec.types import EPOCH, TAG_MARK, UTC_EPOCH, tagged
+from gristmill._script.failures import UserError
 from gristmill._script.values import PLAIN
 
 CONTAINERS: set[type] = {tuple, list, dict}
@@ -33,7 +36,6 @@ MAX_ITEMS = 64
 MAX_TEXT = 32 << 20
 # A Decimal's text must be shorter than this, so that it has at most 38 decimal places.
 MAX_DIGITS = 39
-MICROSECOND = timedelta(microseconds=1)
 FIRST_DAY = EPOCH.toordinal()
 
 Values = Any
@@ -107,14 +109,17 @@ def contents_of(kind: type, values: list[Any]) -> tuple[bytes, Iterable[Any]]:
 
     if kind not in (datetime, time):
         raise Untaggable
-    if any(map(attrgetter("fold"), values)):
-        raise Untaggable
 
     # Compare zones by identity: a zone that merely equals UTC would not be restored.
     zones = map(attrgetter("tzinfo"), values)
     zone_ids = set(map(id, zones))
     are_naive = zone_ids == {id(None)}
     are_utc = zone_ids == {id(timezone.utc)}
+
+    if kind is datetime and not are_naive and not are_utc:
+        return b"Z", zoned_contents(values)
+    if any(map(attrgetter("fold"), values)):
+        raise Untaggable
 
     if kind is time and are_naive:
         tags_and_contents: Iterable[Any] = map(tagged, values)
@@ -153,13 +158,60 @@ def nanoseconds(spans: Iterable[timedelta]) -> Iterator[int]:
     return map(mul, microseconds, repeat(1000))
 
 
-def nanoseconds_since(epoch: datetime, moments: Iterable[datetime]) -> Iterator[int]:
-    spans = map(sub, moments, repeat(epoch))
+def nanoseconds_since(epoch: datetime, times: Iterable[datetime]) -> Iterator[int]:
+    spans = map(sub, times, repeat(epoch))
     return nanoseconds(spans)
 
 
-def spans_of(microseconds: Iterable[int]) -> Iterator[timedelta]:
-    return map(mul, microseconds, repeat(MICROSECOND))
+def zoned_contents(values: list[datetime]) -> list[str]:
+    """Raises `Untaggable` unless the times share a zone, and are restored exactly."""
+    zones = list(map(attrgetter("tzinfo"), values))
+    name = moments.name_of_zone(zones[0])
+    if name == "UTC" or None in zones:
+        raise Untaggable
+
+    distinct_zones = dict(zip(map(id, zones), zones)).values()
+    try:
+        if set(map(repr, distinct_zones)) != {repr(moments.zone_of(name))}:
+            raise Untaggable
+    except UserError:
+        raise Untaggable from None
+
+    # A time that its zone skips in spring would come back an hour later.
+    counts = list(nanoseconds_since(UTC_EPOCH, values))
+    restored = moments.moments_in(name, [count // 1000 for count in counts])
+    for part in (datetime.time, attrgetter("fold")):
+        if list(map(part, restored)) != list(map(part, values)):
+            raise Untaggable
+    return [f"{count} {name}" for count in counts]
+
+
+def tagged_with_zone(value: Any) -> tuple[bytes, Any] | None:
+    """Like `tagged`, but a time keeps its zone."""
+    tag_and_content = tagged(value)
+    if not tag_and_content or tag_and_content[0] != b"z":
+        return tag_and_content
+
+    name = moments.name_of_zone(value.tzinfo)
+    if name == "UTC":
+        return tag_and_content
+    return b"Z", f"{tag_and_content[1]} {name}"
+
+
+def zoned_value(content: str) -> datetime:
+    count, _, zone_name = content.partition(" ")
+    return moments.moment_of(int(count), zone_name)
+
+
+def precise_values(tag: bytes, counts: list[int]) -> Iterator[Any]:
+    """Like `values_of`, for times of which some have nanoseconds."""
+    if tag == b"p":
+        return map(moments.duration_of, counts)
+    if tag == b"t":
+        return map(moments.time_of, counts)
+
+    zone_name = "UTC" if tag == b"z" else None
+    return map(moments.moment_of, counts, repeat(zone_name))
 
 
 def values_of(tag: bytes, contents: Iterable[Any]) -> Iterator[Any]:
@@ -173,14 +225,21 @@ def values_of(tag: bytes, contents: Iterable[Any]) -> Iterator[Any]:
         ordinals = map(add, contents, repeat(FIRST_DAY))
         return map(date.fromordinal, ordinals)
 
-    microseconds = map(floordiv, contents, repeat(1000))
+    if tag == b"Z":
+        return map(zoned_value, contents)
+
+    counts = list(contents)
+    if any(map(mod, counts, repeat(1000))):
+        return precise_values(tag, counts)
+
+    microseconds = map(floordiv, counts, repeat(1000))
     spans = spans_of(microseconds)
     if tag == b"p":
         return spans
 
     epoch = UTC_EPOCH if tag == b"z" else EPOCH
-    moments = map(add, repeat(epoch), spans)
-    return map(datetime.time, moments) if tag == b"t" else moments
+    times = map(add, repeat(epoch), spans)
+    return map(datetime.time, times) if tag == b"t" else times
 
 
 def without_tags(values: Values, depth: int = 0) -> Values:

@@ -10,8 +10,8 @@ from gristmill._codec import arrow, schemas
 from gristmill._codec.cells import INT64
 from gristmill._codec.conversions import Target
 from gristmill._codec.nested import LISTS
+from gristmill._dataset.annotations import arrow_type
 from gristmill._dataset.arguments import names_in, storable
-from gristmill._dataset.declarations import arrow_type
 from gristmill._plan.nodes import Cast
 
 PYTHON_TARGETS = {
@@ -84,7 +84,7 @@ def target_of_arrow(type_: Any) -> Target | None:
         return Target("decimal", name, size=type_.precision, scale=type_.scale)
 
     if family in ("timestamp", "time", "duration"):
-        return Target(family, name, unit=type_.unit, has_zone=bool(getattr(type_, "tz", None)))
+        return Target(family, name, unit=type_.unit, zone=getattr(type_, "tz", None))
     if family == "dictionary":
         return target_of(type_.value_type)
     if family in LISTS:

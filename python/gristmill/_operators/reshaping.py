@@ -9,7 +9,7 @@ from __future__ import annotations
 from itertools import zip_longest
 from typing import TYPE_CHECKING, Any, Iterable, Iterator, Mapping, Sequence
 
-from gristmill._codec import arrow, conversions, nested, origins, schemas
+from gristmill._codec import arrow, conversions, nested, schemas
 from gristmill._codec.cast_columns import cast_column
 from gristmill._codec.cells import survive_round_trip
 from gristmill._codec.conversions import Target
@@ -98,6 +98,9 @@ class Reshaping(Operator):
 
 
 class Explode(Reshaping):
+    # Its rows share their other cells.
+    may_share_results = True
+
     def __init__(self, declared: Columns, names: list[str], keeps_empty: bool) -> None:
         self.declared = declared
         self.names = names
@@ -217,8 +220,5 @@ class CastColumns(Reshaping):
             assert new_field is not None, "a declared column has a type"
 
             cells = cast_column(old_field, batch[index], target, new_field.type, self.is_strict)
-            # With the mark, times become the same Python values as in `rows_from`.
-            if arrow.depends_on_origin(new_field):
-                new_field = origins.toggled(new_field)
             batch = batch.set_column(index, new_field, cells)
         return [batch]

@@ -48,7 +48,7 @@ def has_one_simple_type(name: str, column: schemas.Column) -> bool:
     if column.origin != schemas.OF_TABLE or column.varies():
         return False
     field = schemas.field_of(name, column)
-    return field is not None and not arrow.depends_on_origin(field)
+    return field is not None and arrow.passes(field.type, arrow.is_simple)
 
 
 def without_columns(keyed: Flow, unread: schemas.Columns) -> Flow:

@@ -126,7 +126,7 @@ def type_of_sum(type_: pa.DataType) -> pa.DataType | None:
     return None
 
 
-def known_types(aggregate: Aggregate, schema: Schema, is_from_files: bool) -> str | None:
+def known_types(aggregate: Aggregate, schema: Schema) -> str | None:
     """An empty batch with the result's columns whose types are certain, in hexadecimal."""
     if not reads_typed_column(aggregate, schema) or not arrow.is_installed():
         return None
@@ -134,6 +134,4 @@ def known_types(aggregate: Aggregate, schema: Schema, is_from_files: bool) -> st
     columns = schema_of_totals(aggregate, schema).columns
     typed: Columns = {name: column for name, column in columns.items() if column.origin >= OF_TABLE}
     batch = schemas.empty_batch(typed)
-    if not is_from_files and any(map(arrow.depends_on_origin, batch.schema)):
-        batch = batch.replace_schema_metadata({arrow.OWN_ROWS: b""})
     return bytes(arrow.serialised(batch)).hex()

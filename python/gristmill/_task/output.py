@@ -81,7 +81,7 @@ class Output(Writer):
         self.streams = streams
 
     def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
-        for stream in arrow.streams_of(batch, keeps_marks=False):
+        for stream in arrow.streams_of(batch):
             self.write_stream(stream)
 
     def write_stream(self, stream: Bytes) -> None:
@@ -173,9 +173,9 @@ def field(value: Any) -> str:
         text = str(value)
         is_default_repr = text.startswith("<") and " at 0x" in text
         if is_default_repr:
-            note(
-                f"writes a {type(value).__name__}, which has no text of its own; convert it, as in "
-                "list(value)"
+            raise UserError(
+                f"cannot write a {type(value).__name__}, which has no text of its own; convert it, "
+                "as in list(value)"
             )
 
         # The `str` of an array or data frame is abbreviated and wrapped, so those are written as
@@ -517,6 +517,8 @@ def row_of(key: Any, value: Any) -> Any:
 
 class Pairs(Output):
     """Keys and values for a later step, or for the shuffle."""
+
+    holds_records = True
 
     def __init__(self, streams: Streams, is_shuffled: bool = False) -> None:
         super().__init__(streams)

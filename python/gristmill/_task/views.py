@@ -84,7 +84,7 @@ class Source:
 
     def batch(self) -> pa.RecordBatch:
         """The content, if it is Arrow."""
-        return arrow.parsed(self.content, has_origins=True)
+        return arrow.parsed(self.content)
 
     def lists(self, reads: Sequence[str] | None = None) -> Iterable[list[Row]]:
         """Decodes the content into new rows. They have at least the columns in `reads`."""
@@ -200,10 +200,7 @@ class View:
 
     def encoded(self, columns: Mapping[str, object], keys: object = None) -> bytes:
         """Encodes the view for the task's output."""
-        reference = self.source.reference
-        if isinstance(reference, bytes):
-            reference = arrow.without_marks(reference)
-        return encoded(len(self), columns, reference, self.packed_numbers(), keys)
+        return encoded(len(self), columns, self.source.reference, self.packed_numbers(), keys)
 
     def packed_numbers(self) -> bytes | None:
         has_all_rows = len(self) == self.source.length

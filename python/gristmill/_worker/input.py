@@ -20,7 +20,7 @@ from gristmill._operators.base import Each, Operator
 from gristmill._operators.batches import KEY_MARK, Batches
 from gristmill._operators.chains import Work, chained
 from gristmill._operators.each import Read
-from gristmill._script import context, generators
+from gristmill._script import context
 from gristmill._script.failures import Failure, Restart, UserError
 from gristmill._task import figures, profile
 from gristmill._task.frames import HEAD, MARSHAL_VERSION, TICKET, Down, Up
@@ -262,7 +262,7 @@ class Input:
         self.write_decoded(lists_of_rows, content)
 
     def batch(self, data: bytes) -> None:
-        batch = arrow.parsed(self.content_of(data), has_origins=self.is_dataset)
+        batch = arrow.parsed(self.content_of(data))
         if self.chain.takes_tables or self.first_operator.takes_tables:
             self.write([batch])
         else:
@@ -447,7 +447,6 @@ class Input:
             tally = self.task.scope.take()
             self.task.commit(tally)
 
-        generators.check()
         reports_profile = self.is_dataset and not self.has_helped
         if reports_profile and self.description.pass_:
             self.streams.write(Up.HEARTBEAT, self.heartbeat_payload(has_ended=True))

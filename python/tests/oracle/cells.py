@@ -5,7 +5,7 @@ from __future__ import annotations
 import uuid
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
-from typing import Any, Callable, NamedTuple
+from typing import Any, NamedTuple
 
 import pyarrow as pa
 
@@ -52,23 +52,19 @@ KINDS = {
 }
 
 
-def with_leaves(type_: pa.DataType, change: Callable[[pa.DataType], pa.DataType]) -> pa.DataType:
-    if pa.types.is_struct(type_):
-        return pa.struct([field.with_type(with_leaves(field.type, change)) for field in type_])
-    if pa.types.is_list(type_):
-        return pa.list_(with_leaves(type_.value_type, change))
-    return change(type_)
-
-
 def python_values(column: pa.ChunkedArray) -> list[Any]:
-    """What the manual promises to a function: pyarrow's values, with times in UTC and cut to microseconds."""
+    """What the manual promises to a function: pyarrow's values, but a time without nanoseconds is a `datetime`."""
+    return with_datetimes(column.to_pylist())
 
-    def in_microseconds(type_: pa.DataType) -> pa.DataType:
-        if pa.types.is_timestamp(type_):
-            return pa.timestamp("us", "UTC" if type_.tz else None)
-        return type_
 
-    return column.cast(with_leaves(column.type, in_microseconds), safe=False).to_pylist()
+def with_datetimes(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {name: with_datetimes(item) for name, item in value.items()}
+    if isinstance(value, (list, tuple)):
+        return type(value)(map(with_datetimes, value))
+    if getattr(value, "nanosecond", None) == 0:
+        return value.to_pydatetime()
+    return value
 
 
 def shown(value: Any) -> str:

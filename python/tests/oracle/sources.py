@@ -5,7 +5,6 @@ from __future__ import annotations
 import io
 import json
 import random
-import re
 from pathlib import Path
 from typing import Any, NamedTuple, Sequence
 
@@ -40,9 +39,6 @@ def kinds_for(format_: str) -> list[str]:
         return ["int", "text", "float", "flag", "day", "naive"]
     if format_ in ("json", "dictionaries"):
         return [name for name, kind in KINDS.items() if kind.is_plain]
-    if format_ == "arrow":
-        # The rows of such a table have pyarrow's own zones and nanoseconds.
-        return [name for name, kind in KINDS.items() if not re.search(r"tz=|\[ns\]", str(kind.values.type))]
     return list(KINDS)
 
 

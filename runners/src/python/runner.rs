@@ -61,20 +61,15 @@ pub(super) struct Functions {
 type JobOf = fn(Arc<File>, Rows, Option<Pass>) -> Box<dyn Job>;
 
 impl EncodeBatch for Functions {
-    fn encode(&self, batch: &Batch, observer: &dyn Observer, out: &mut Vec<u8>) -> Result<(), String> {
+    fn encode(&self, batch: &Batch, _: &dyn Observer, out: &mut Vec<u8>) -> Result<(), String> {
         let Route { takes, reads, .. } = self.route(Stage::Map);
-        let note = match takes {
-            Takes::Views => views::frame(batch, reads.as_deref(), out)?,
+        match takes {
+            Takes::Views => views::frame(batch, reads.as_deref(), out),
             _ => {
                 let as_arrow = takes == Takes::Tables || self.file.defined().is_some_and(|file| file.arrow);
-                rows::of_batch(batch, as_arrow, out)?
+                rows::of_batch(batch, as_arrow, out)
             }
-        };
-
-        if let Some(note) = note {
-            self.file.notes.add(note, observer);
         }
-        Ok(())
     }
 }
 
@@ -171,11 +166,11 @@ impl Functions {
         let shares = self.file.shares() && guard.is_some_and(|guard| !guard.has(Precaution::NoHelpers));
         let isolates = guard.is_some_and(|guard| guard.has(Precaution::Actors));
 
-        let Route { takes, reads, end, keeps_empty, needed, .. } = self.route(attempt.stage);
+        let Route { takes, reads, end, keeps_empty, needed, doubts, .. } = self.route(attempt.stage);
         let compress = if let End::Table { compress: Some(name), .. } = &end { name.parse().ok() } else { None };
         let is_last = attempt.stage == Stage::Reduce || attempt.reduces == 0;
         let encoder = if self.rows.writes && is_last { self.file.flags.rows.encoder(compress) } else { None };
-        let outlet = Outlet::new(end, encoder, attempt.task, self.reads_no_rows()).keeping(needed);
+        let outlet = Outlet::new(end, encoder, attempt.task, self.reads_no_rows()).keeping(needed).with_doubts(doubts);
 
         let settings = Settings {
             pass: self.pass.as_ref(),

@@ -104,7 +104,7 @@ impl Batch {
         pub fn cells(self: &Self, usize) -> Result<Vec<Value<'_>>, String>;
         pub fn column(self: &Self, usize) -> Result<Column<'_>, String>;
         pub fn unscaled(self: &Self, usize) -> Option<(Vec<Value<'static>>, u8)>;
-        pub fn has_own_rows(self: &Self) -> bool;
+        pub fn without_labels_of(self: &Self, &std::collections::BTreeSet<String>) -> Self;
         pub fn has_unread_columns(self: &Self) -> bool;
         pub fn whole_row(self: &Self, usize) -> Option<Self>;
         pub fn select(self: &Self, &[impl AsRef<str>]) -> Option<Self>;

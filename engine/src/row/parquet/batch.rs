@@ -14,7 +14,7 @@ use arrow_select::take::take_record_batch;
 
 use super::dictionary::trimmed;
 use super::layout::MAX_CELLS;
-use super::metadata::{OWN_ROWS, kept, marked};
+use super::metadata::kept;
 use super::read::unread::Origin;
 use super::{Declared, build, values};
 use crate::row::columns::Columns;
@@ -188,9 +188,11 @@ impl Batch {
     }
 
     /// Like [`Batch::of_rows`], but also `None` if a value would be padded. Padding gives a nested value the fields
-    /// that only other rows have, or adds trailing zeros to a decimal.
+    /// that only other rows have, adds trailing zeros to a decimal, or moves times of different zones to UTC.
     pub fn of_unpadded_rows(rows: &[Value<'_>]) -> Option<Self> {
-        Self::built(rows, |ty| matches!(ty, Type::List(_) | Type::Struct(_) | Type::Decimal(_)))
+        Self::built(rows, |ty| {
+            matches!(ty, Type::List(_) | Type::Struct(_) | Type::Decimal(_) | Type::Instant(_, None))
+        })
     }
 
     /// Like [`Batch::of_rows`], but only if [`Batch::rows`] then gives the very same rows.
@@ -331,8 +333,7 @@ impl Batch {
                 _ => return Err(ArrowError::IpcError("a batch is missing, or has too many rows".into())),
             };
             let metadata = batch.schema_metadata_mut();
-            let has_own_rows = metadata.contains_key(OWN_ROWS);
-            *metadata = marked(kept(metadata), has_own_rows);
+            *metadata = kept(metadata);
             Ok(Self::new(batch))
         })
     }

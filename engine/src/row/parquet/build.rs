@@ -9,7 +9,7 @@ use arrow_schema::{ArrowError, Field, extension};
 use super::NULLABLE;
 use crate::row::schema::{Fields, MAX_DIGITS, MICRO, Type};
 use crate::row::text::not_utf8;
-use crate::row::{Cells, Value};
+use crate::row::{Cells, Value, Zone};
 
 const UUID_BYTES: i32 = 16;
 
@@ -88,7 +88,7 @@ pub(super) fn check(ty: &Type, value: &Value<'_>) -> Result<(), Misfit> {
         (Type::Text, Value::Text(text)) if text.is_ascii() || str::from_utf8(text).is_ok() => Ok(()),
         (Type::Text, Value::Text(_)) => Err((String::new(), format!("has {}", not_utf8()))),
         (Type::DateTime(unit), Value::DateTime(nanos))
-        | (Type::Instant(unit), Value::Instant(nanos))
+        | (Type::Instant(unit, _), Value::Instant(nanos) | Value::Zoned(nanos, _))
         | (Type::Duration(unit), Value::Duration(nanos)) => {
             require(i64::try_from(nanos / unit).is_ok(), "has times that are too far apart for their precision")
         }
@@ -179,11 +179,11 @@ pub(super) fn column(name: &str, ty: &Type, values: &[&Value<'_>]) -> Result<(Fi
     }
 
     macro_rules! times {
-        ($unit:expr, $kind:ident, $micros:ty, $nanos:ty $(, $zone:expr)?) => {{
+        ($unit:expr, $kind:ident, $micros:ty, $nanos:ty) => {{
             let counts = cells!(Value::$kind(nanos) => (i128::from(*nanos) / $unit) as i64);
             match *$unit {
-                MICRO => Arc::new(<$micros>::from_iter(counts)$(.with_timezone($zone))?),
-                _ => Arc::new(<$nanos>::from_iter(counts)$(.with_timezone($zone))?),
+                MICRO => Arc::new(<$micros>::from_iter(counts)),
+                _ => Arc::new(<$nanos>::from_iter(counts)),
             }
         }};
     }
@@ -209,7 +209,14 @@ pub(super) fn column(name: &str, ty: &Type, values: &[&Value<'_>]) -> Result<(Fi
         Type::Date => Arc::new(Date32Array::from_iter(cells!(Value::Date(days) => *days))),
         Type::Time(unit) => times!(unit, Time, Time64MicrosecondArray, Time64NanosecondArray),
         Type::DateTime(unit) => times!(unit, DateTime, TimestampMicrosecondArray, TimestampNanosecondArray),
-        Type::Instant(unit) => times!(unit, Instant, TimestampMicrosecondArray, TimestampNanosecondArray, "UTC"),
+        Type::Instant(unit, zone) => {
+            let counts = cells!(Value::Instant(nanos) | Value::Zoned(nanos, _) => (nanos / unit) as i64);
+            let zone = zone.as_ref().map_or("UTC", Zone::name);
+            match *unit {
+                MICRO => Arc::new(TimestampMicrosecondArray::from_iter(counts).with_timezone(zone)),
+                _ => Arc::new(TimestampNanosecondArray::from_iter(counts).with_timezone(zone)),
+            }
+        }
         Type::Duration(unit) => times!(unit, Duration, DurationMicrosecondArray, DurationNanosecondArray),
         Type::List(item_type) => {
             let flattened: Vec<_> = values.iter().flat_map(|list| items(list)).collect();

@@ -14,7 +14,7 @@ use arrow_select::filter::filter_record_batch;
 use arrow_select::take::take;
 
 use super::batch::{MAX_ROWS, assembled, guarded};
-use super::{Batch, NULLABLE};
+use super::{Batch, NULLABLE, class_labels};
 use crate::row::Level;
 
 fn invalid() -> ArrowError {
@@ -189,7 +189,9 @@ impl Batch {
             let mut sources: Vec<&Self> = columns.iter().map(|(_, source, _)| *source).collect();
             sources.dedup_by(|a, b| std::ptr::eq(*a, *b));
             let entries = sources.iter().rev().flat_map(|source| source.arrow.schema_ref().metadata.clone());
-            let schema = Schema::new_with_metadata(fields, entries.collect::<arrow_schema::Metadata>());
+            let mut metadata: arrow_schema::Metadata = entries.collect();
+            class_labels::follow_columns(&mut metadata, columns);
+            let schema = Schema::new_with_metadata(fields, metadata);
             assembled(schema.into(), arrays, rows).map(Self::new)
         })
     }

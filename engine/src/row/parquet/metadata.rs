@@ -11,11 +11,9 @@ use arrow_array::RecordBatch;
 use arrow_schema::{Field, FieldRef, Fields, Metadata, Schema};
 
 use super::batch::assembled;
-use super::{Batch, geo};
+use super::{Batch, class_labels, geo};
 use crate::mem::hash::stable_hash;
 
-/// The metadata key that is present if [`Batch::has_own_rows`] is true.
-pub(super) const OWN_ROWS: &str = "gristmill.own_rows";
 /// Large column metadata is moved to a schema entry whose key begins with this prefix. The column's metadata then has
 /// just this key, whose value names that entry. Metadata of up to `MAX_COLUMN_BYTES` bytes stays with the column.
 const COLUMN_KEY: &str = "gristmill.column";
@@ -50,18 +48,7 @@ fn describes_file(key: &str) -> bool {
     key == "pandas" || WRITER_PREFIXES.iter().any(|prefix| key.starts_with(prefix))
 }
 
-/// Adds the marker for [own rows](Batch::has_own_rows) to `metadata` if `has_own_rows` is set.
-pub(super) fn marked(metadata: Metadata, has_own_rows: bool) -> Metadata {
-    if has_own_rows { metadata.with(OWN_ROWS, "") } else { metadata }
-}
-
 impl Batch {
-    /// Whether the user code that produced this batch would convert it to different rows than [`Batch::rows`] does, for
-    /// example because a column has a time zone.
-    pub fn has_own_rows(&self) -> bool {
-        self.arrow.schema_ref().metadata.contains_key(OWN_ROWS)
-    }
-
     pub(super) fn metadata(&self) -> Metadata {
         kept(&self.arrow.schema_ref().metadata)
     }
@@ -69,6 +56,8 @@ impl Batch {
     /// A batch with its metadata, but without rows and columns. `None` if it has no metadata.
     pub fn only_metadata(&self) -> Option<Self> {
         let mut metadata = self.metadata();
+        // Another input may give the output a column that this one has dropped.
+        class_labels::retain(&mut metadata, |name| self.fields().find(name).is_some());
         metadata.extend(self.fields().iter().filter_map(|field| entry_of(field)));
         if metadata.is_empty() {
             return None;
@@ -94,8 +83,7 @@ impl Batch {
             None => field.clone(),
         };
         let fields: Fields = self.fields().iter().map(abridged).collect();
-        let metadata = marked(Metadata::new(), self.has_own_rows());
-        let schema = Schema::new_with_metadata(fields, metadata);
+        let schema = Schema::new(fields);
         match assembled(schema.into(), self.arrow.columns().into(), self.len()) {
             Ok(batch) => Self::new(batch),
             Err(_) => self.clone(),

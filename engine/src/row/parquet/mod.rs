@@ -8,19 +8,24 @@
 //! batches from other batches. `dictionary`, `metadata` and `partition` preserve a table's dictionaries, metadata and
 //! partition values. `evolve` adds columns to a table, and `moments` parses dates and times. `float_order` keeps files
 //! with floats readable for older tools. `geo` knows the metadata of GeoParquet, and `outline` finds the columns of rows.
-//! `typed` builds columns whose types are given.
+//! `typed` builds columns whose types are given. `annotations` keeps the logical types that Arrow lacks, `extensions`
+//! gives tensors their shape, and `class_labels` keeps the class names of Hugging Face with their column.
 
+mod annotations;
 mod batch;
 mod build;
 mod categories;
 mod chunk;
+mod class_labels;
 mod dictionary;
 mod edit;
 mod evolve;
+mod extensions;
 mod float_order;
 pub(crate) mod geo;
 mod groups;
 mod layout;
+mod leaves;
 mod metadata;
 mod moments;
 mod outline;

@@ -7,18 +7,17 @@
 //!
 //! ```text
 //! row:         length of the description u32 | description | 1, cells  or  0 for a batch without rows
-//! description: 'r' or 'R' (Batch::has_own_rows) | (name, 0, type as text, 0 or 1 if nullable)*  or  'A' | the template
+//! description: 'r' | (name, 0, type as text, 0 or 1 if nullable)*  or  'A' | the template
 //!              or  'x' | length u32 | a list of (column, its metadata, its categories) as a `Value` | a description
 //! ```
 
 use arrow_array::{Array, ArrayRef, new_empty_array};
 use arrow_row::{RowConverter, Rows, SortField};
-use arrow_schema::{ArrowError, DataType, Field, Metadata, Schema};
+use arrow_schema::{ArrowError, DataType, Field, Schema};
 
 use super::batch::{assembled, guarded};
 use super::dictionary::{categories, converter, encoded, rows_of};
 use super::layout::conformed;
-use super::metadata::marked;
 use super::{Batch, Layout};
 use crate::row::Value;
 use crate::row::columns::Columns;
@@ -26,14 +25,13 @@ use crate::row::columns::Columns;
 /// An [`Unpacker`] is full once it holds this many rows, or this many bytes.
 const FULL_ROWS: usize = 8192;
 const FULL_BYTES: usize = 1 << 20;
-/// Maximum bytes of a column's categories in a description. Larger categories are omitted, and the column becomes
-/// unordered.
+/// Maximum bytes of a column's categories in a description. A description omits larger ones, and
+/// [`Batch::pack`] refuses them, because each row would repeat them.
 const MAX_CATEGORIES: usize = 4 << 10;
 const DAMAGED: &str = "a stored row is damaged";
 
 /// The first bytes of the forms of a description.
 const PLAIN_TEXT: u8 = b'r';
-const OWN_ROWS_TEXT: u8 = b'R';
 const ARROW_TEMPLATE: u8 = b'A';
 const WITH_EXTRAS: &[u8] = b"x";
 
@@ -53,12 +51,19 @@ pub(super) fn empty_column(field: &Field, categories: Option<&ArrayRef>) -> Resu
     }
 }
 
+fn packed_categories(field: &Field, array: &dyn Array) -> Option<Rows> {
+    rows_of(std::slice::from_ref(categories(field, array)?)).ok()
+}
+
+fn fit_description(categories: &Rows) -> bool {
+    let size: usize = categories.iter().map(|row| row.data().len()).sum();
+    size <= MAX_CATEGORIES
+}
+
 /// The metadata and the categories of column `n`, which the text form of a description cannot express.
 fn extras_of(n: usize, field: &Field, array: &dyn Array) -> Option<Value<'static>> {
     let owned = |bytes: &[u8]| Value::Bytes(bytes.to_vec().into());
-    let cells = categories(field, array).and_then(|values| rows_of(std::slice::from_ref(values)).ok());
-    let size = |rows: &Rows| rows.iter().map(|row| row.data().len()).sum::<usize>();
-    let cells = cells.filter(|rows| size(rows) <= MAX_CATEGORIES);
+    let cells = packed_categories(field, array).filter(fit_description);
     if cells.is_none() && field.metadata().is_empty() {
         return None;
     }
@@ -141,8 +146,7 @@ pub(super) fn parse_description(description: &[u8]) -> Option<Batch> {
         add_extras(extra, &mut fields, &mut arrays)?;
     }
 
-    let metadata = marked(Metadata::new(), kind == OWN_ROWS_TEXT);
-    let schema = Schema::new_with_metadata(fields, metadata);
+    let schema = Schema::new(fields);
     assembled(schema.into(), arrays, 0).ok().map(Batch::new)
 }
 
@@ -223,8 +227,7 @@ impl Batch {
             text = [WITH_EXTRAS, &len, &text].concat();
         }
 
-        let kind = if self.has_own_rows() { OWN_ROWS_TEXT } else { PLAIN_TEXT };
-        text.push(kind);
+        text.push(PLAIN_TEXT);
         for field in stripped.fields() {
             text.extend_from_slice(format!("{}\0{}", field.name(), field.data_type()).as_bytes());
             text.push(u8::from(field.is_nullable()));
@@ -245,8 +248,19 @@ impl Batch {
     /// once, to pass on the columns.
     ///
     /// # Errors
-    /// Fails unless it [can be packed](Batch::can_be_packed).
+    /// Fails unless it [can be packed](Batch::can_be_packed), or if a column would lose the order of its categories.
     pub fn pack(&self, take: &mut dyn FnMut([&[u8]; 2])) -> Result<(), String> {
+        for (field, array) in self.fields_and_arrays() {
+            if packed_categories(field, array).is_some_and(|categories| !fit_description(&categories)) {
+                return Err(format!(
+                    "column {} has more than {} KiB of ordered categories, whose order a shuffle cannot keep; cast it \
+                     to str, or drop it",
+                    field.name(),
+                    MAX_CATEGORIES >> 10
+                ));
+            }
+        }
+
         let description = self.description()?;
         let len = (description.len() as u32).to_le_bytes();
         let is_row = u8::from(!self.is_empty());

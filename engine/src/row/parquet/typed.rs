@@ -10,7 +10,7 @@ use arrow_schema::{DataType, Field, FieldRef, Fields, Schema, TimeUnit};
 
 use super::batch::{assembled, guarded, is_same};
 use super::dictionary::encoded;
-use super::metadata::marked;
+use super::extensions::storage_cells;
 use super::packed::parse_description;
 use super::{Batch, NULLABLE, build, values};
 use crate::row::{Cells, SECOND, Value};
@@ -34,7 +34,7 @@ impl Batch {
             fields.push(field.with_name(*new_name));
         }
 
-        let schema = Schema::new_with_metadata(fields, marked(Default::default(), self.has_own_rows()));
+        let schema = Schema::new(fields);
         Self::new(RecordBatch::new_empty(schema.into())).description()
     }
 
@@ -53,8 +53,7 @@ impl Batch {
         }
 
         let fields: Fields = by_name.into_values().flatten().cloned().collect();
-        let metadata = marked(Default::default(), templates().any(Self::has_own_rows));
-        Some(Self::new(RecordBatch::new_empty(Schema::new_with_metadata(fields, metadata).into())))
+        Some(Self::new(RecordBatch::new_empty(Schema::new(fields).into())))
     }
 
     /// Builds a batch with these columns. Those that `template` has get its types, and the others get the types of
@@ -106,7 +105,7 @@ fn of_known_type(field: &Field, cells: &Cells<'_>) -> Option<ArrayRef> {
 
     let cells = cells.to_values();
     let cells: Vec<_> = cells.iter().collect();
-    guarded(|| Ok(column(field.data_type(), &cells))).ok()?
+    guarded(|| Ok(column_of_field(field, &cells))).ok()?
 }
 
 /// Converts each cell that is not null. `None` if one cannot be converted.
@@ -147,7 +146,7 @@ fn integer(data_type: &DataType, cell: &Value<'_>) -> Option<i128> {
         (DataType::Date64, Value::Date(days)) => in_unit(crate::row::start_of(*days), &TimeUnit::Millisecond),
         (DataType::Time32(unit) | DataType::Time64(unit), Value::Time(nanos)) => in_unit((*nanos).into(), unit),
         (DataType::Timestamp(unit, None), Value::DateTime(nanos))
-        | (DataType::Timestamp(unit, Some(_)), Value::Instant(nanos))
+        | (DataType::Timestamp(unit, Some(_)), Value::Instant(nanos) | Value::Zoned(nanos, _))
         | (DataType::Duration(unit), Value::Duration(nanos)) => in_unit(*nanos, unit),
         _ => None,
     }
@@ -215,7 +214,7 @@ fn flattened(item: &FieldRef, cells: &[&Value<'_>], null_len: usize) -> Option<(
         }
         lengths.push(items.len() - start);
     }
-    Some((column(item.data_type(), &items)?, lengths))
+    Some((column_of_field(item, &items)?, lengths))
 }
 
 fn lists<O: OffsetSizeTrait>(item: &FieldRef, cells: &[&Value<'_>]) -> Option<ArrayRef> {
@@ -242,9 +241,16 @@ fn structs(fields: &Fields, cells: &[&Value<'_>]) -> Option<ArrayRef> {
             Value::Tuple(items) => &items[n],
             _ => cell.field(field.name()).unwrap_or(&Value::Null),
         });
-        arrays.push(column(field.data_type(), &children.collect::<Vec<_>>())?);
+        arrays.push(column_of_field(field, &children.collect::<Vec<_>>())?);
     }
     Some(Arc::new(StructArray::try_new(fields.clone(), arrays, build::nulls(cells)).ok()?))
+}
+
+fn column_of_field(field: &Field, cells: &[&Value<'_>]) -> Option<ArrayRef> {
+    match storage_cells(field, cells) {
+        Some(stored) => column(field.data_type(), &stored.iter().collect::<Vec<_>>()),
+        None => column(field.data_type(), cells),
+    }
 }
 
 fn column(data_type: &DataType, cells: &[&Value<'_>]) -> Option<ArrayRef> {

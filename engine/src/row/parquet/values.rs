@@ -1,4 +1,5 @@
-//! Converts the cells of Arrow batches to values, with the types that pyarrow gives them.
+//! Converts the cells of Arrow batches to values, with the types that pyarrow gives them. `_codec/nearest.py` gives the
+//! same values.
 
 use std::fmt::{Display, Write as _};
 use std::ops::Range;
@@ -8,8 +9,10 @@ use arrow_array::types::*;
 use arrow_array::{Array, ArrayRef, downcast_dictionary_array};
 use arrow_schema::{DataType, Field, FieldRef, TimeUnit};
 
+use super::annotations;
+use super::extensions::{self, Tensor};
 use crate::error::Advice;
-use crate::row::{DAY, MAX_DEPTH, SECOND, Text, Value};
+use crate::row::{DAY, MAX_DEPTH, SECOND, Text, Value, Zone};
 
 /// The nesting depths of a whole row, and of its cells.
 pub(super) const ROW_DEPTH: usize = 0;
@@ -40,6 +43,10 @@ pub(super) fn cells<'a>(field: &Field, array: &'a dyn Array) -> Result<Vec<Value
             cells.map(|cell| cell.map_or(Value::Null, Value::Date)).collect()
         }
         DataType::Utf8 => array.as_string::<i32>().iter().map(|cell| cell.map_or(Value::Null, text)).collect(),
+        DataType::Timestamp(TimeUnit::Microsecond, Some(name)) => {
+            instants::<TimestampMicrosecondType>(array, 1000, name)
+        }
+        DataType::Timestamp(TimeUnit::Nanosecond, Some(name)) => instants::<TimestampNanosecondType>(array, 1, name),
         _ => {
             let mut cells = Vec::with_capacity(array.len());
             for row in 0..array.len() {
@@ -50,6 +57,13 @@ pub(super) fn cells<'a>(field: &Field, array: &'a dyn Array) -> Result<Vec<Value
     })
 }
 
+/// The cells of a column of timestamps that count units of `unit_nanos`. They share one [`Zone`].
+fn instants<T: ArrowTimestampType>(array: &dyn Array, unit_nanos: i128, zone_name: &str) -> Vec<Value<'static>> {
+    let zone = Zone::named(zone_name);
+    let instant = |count: i64| Value::instant(i128::from(count) * unit_nanos, zone.clone());
+    array.as_primitive::<T>().iter().map(|cell| cell.map_or(Value::Null, instant)).collect()
+}
+
 /// An example value, whose [`Type`](crate::row::schema::Type) can hold all cells of the array.
 pub(super) fn example<'a>(field: &Field, array: &'a dyn Array, depth: usize) -> Value<'a> {
     let inner = |field: &Field, array: &'a ArrayRef| example(field, &**array, depth + 1);
@@ -58,7 +72,14 @@ pub(super) fn example<'a>(field: &Field, array: &'a dyn Array, depth: usize) -> 
         _ if array.logical_null_count() == array.len() || depth > MAX_DEPTH => Value::Null,
         DataType::List(item) => Value::List(vec![inner(item, array.as_list::<i32>().values())]),
         DataType::LargeList(item) => Value::List(vec![inner(item, array.as_list::<i64>().values())]),
-        DataType::FixedSizeList(item, _) => Value::List(vec![inner(item, array.as_fixed_size_list().values())]),
+        DataType::FixedSizeList(item, _) => {
+            let dimensions = Tensor::of(field).map_or(1, |tensor| tensor.dimensions());
+            let mut example = inner(item, array.as_fixed_size_list().values());
+            for _ in 0..dimensions {
+                example = Value::List(vec![example]);
+            }
+            example
+        }
         DataType::Struct(children) => {
             let columns = children.iter().zip(array.as_struct().columns());
             let examples = columns.map(|(field, column)| (owned_name(field), inner(field, column)));
@@ -73,7 +94,7 @@ pub(super) fn example<'a>(field: &Field, array: &'a dyn Array, depth: usize) -> 
         DataType::UInt64 if array.as_primitive::<UInt64Type>().iter().any(is_wide) => Value::Int(u64::MAX.into()),
         // A value of 1 ns makes the column keep that precision.
         DataType::Timestamp(TimeUnit::Nanosecond, None) => Value::DateTime(1),
-        DataType::Timestamp(TimeUnit::Nanosecond, Some(_)) => Value::Instant(1),
+        DataType::Timestamp(TimeUnit::Nanosecond, Some(name)) => Value::instant(1, Zone::named(name)),
         DataType::Duration(TimeUnit::Nanosecond) => Value::Duration(1),
         DataType::Time64(TimeUnit::Nanosecond) => Value::Time(1),
         _ => match (0..array.len()).find(|row| array.is_valid(*row)) {
@@ -137,6 +158,7 @@ pub(super) fn cell<'a>(field: &Field, array: &'a dyn Array, row: usize, depth: u
         _ if array.is_null(row) => Value::Null,
         DataType::Null => Value::Null,
         DataType::Boolean => Value::Bool(array.as_boolean().value(row)),
+        DataType::Int8 if extensions::is_bool8(field) => Value::Bool(read!(Int8Type) != 0),
         DataType::Int8 => Value::Int(read!(Int8Type).into()),
         DataType::Int16 => Value::Int(read!(Int16Type).into()),
         DataType::Int32 => Value::Int(read!(Int32Type).into()),
@@ -161,6 +183,13 @@ pub(super) fn cell<'a>(field: &Field, array: &'a dyn Array, row: usize, depth: u
         DataType::Binary => Value::Bytes(array.as_binary::<i32>().value(row).into()),
         DataType::LargeBinary => Value::Bytes(array.as_binary::<i64>().value(row).into()),
         DataType::BinaryView => Value::Bytes(array.as_binary_view().value(row).into()),
+        DataType::FixedSizeBinary(_) if annotations::is_interval(field) => {
+            let name = field.name();
+            return Err(format!(
+                "column {name} has intervals, whose months a row cannot hold; {}",
+                Advice::LeaveColumnOut
+            ));
+        }
         DataType::FixedSizeBinary(_) => {
             let bytes = array.as_fixed_size_binary().value(row);
             match bytes.try_into() {
@@ -186,7 +215,10 @@ pub(super) fn cell<'a>(field: &Field, array: &'a dyn Array, row: usize, depth: u
                 TimestampMicrosecondType,
                 TimestampNanosecondType
             );
-            if zone.is_some() { Value::Instant(nanos) } else { Value::DateTime(nanos) }
+            match zone {
+                Some(name) => Value::instant(nanos, Zone::named(name)),
+                None => Value::DateTime(nanos),
+            }
         }
         DataType::Duration(unit) => Value::Duration(nanos!(
             unit,
@@ -207,7 +239,10 @@ pub(super) fn cell<'a>(field: &Field, array: &'a dyn Array, row: usize, depth: u
             let len = *len as usize;
             let list = array.as_fixed_size_list();
             let start = row * len;
-            items(item, &**list.values(), start..start + len, depth)?
+            match Tensor::of(field) {
+                Some(tensor) => tensor.nested(|n| cell(item, &**list.values(), start + n, depth + 1))?,
+                None => items(item, &**list.values(), start..start + len, depth)?,
+            }
         }
         DataType::Struct(children) => fields(children, array.as_struct().columns(), row, depth)?,
         DataType::Map(..) => {

@@ -4,9 +4,9 @@
 use std::io::{self, Write};
 
 use arrow_array::{ArrayRef, RecordBatch};
-use arrow_schema::{Field, FieldRef, Schema};
+use arrow_schema::{Field, FieldRef, Schema, SchemaRef};
 use parquet::arrow::ArrowWriter;
-use parquet::arrow::arrow_writer::{ArrowColumnWriter, compute_leaves};
+use parquet::arrow::arrow_writer::{ArrowColumnWriter, ArrowWriterOptions, compute_leaves};
 use parquet::basic::Compression as Codec;
 use parquet::errors::ParquetError;
 use parquet::file::metadata::KeyValue;
@@ -18,7 +18,7 @@ use super::categories::{Categories, narrow_limit};
 use super::chunk::DictionaryChunk;
 use super::dictionary::trimmed;
 use super::float_order::{Destination, drop_bounds_with_nan};
-use super::{Batch, Layout, partition};
+use super::{Batch, Layout, annotations, partition};
 use crate::codec::Compression;
 use crate::row::Value;
 
@@ -35,6 +35,18 @@ const DICTIONARY_BYTES: usize = 256 << 10;
 /// 100 KB or more while it is encoded.
 pub(super) const WIDE: usize = 256;
 
+fn arrow_writer<W: Write + Send>(
+    destination: W,
+    schema: SchemaRef,
+    properties: &WriterProperties,
+) -> Result<ArrowWriter<W>, ParquetError> {
+    let mut options = ArrowWriterOptions::new().with_properties(properties.clone());
+    if let Some(annotated) = annotations::parquet_schema(&schema)? {
+        options = options.with_parquet_schema(annotated);
+    }
+    ArrowWriter::try_new_with_options(destination, schema, options)
+}
+
 /// The writers of one column in the open row group.
 enum Chunks {
     /// A writer for each of its leaves.
@@ -47,7 +59,7 @@ impl Chunks {
         // The `parquet` crate creates the writers for all columns of a file at once, so take them from a dummy file
         // with only this column.
         let schema = Schema::new([field.clone()]);
-        let dummy = ArrowWriter::try_new(io::sink(), schema.into(), Some(properties.clone()))?;
+        let dummy = arrow_writer(io::sink(), schema.into(), properties)?;
         let (file, factory) = dummy.into_serialized_writer()?;
         if DictionaryChunk::takes(field.data_type()) {
             Ok(Self::Dictionary(DictionaryChunk::default(), file.schema_descr().column(0)))
@@ -128,7 +140,7 @@ impl<W: Write + Send> Writer<W> {
         };
         let properties =
             WriterProperties::builder().set_compression(codec).set_dictionary_page_size_limit(DICTIONARY_BYTES).build();
-        let file = ArrowWriter::try_new(Destination::new(destination), layout.schema.clone(), Some(properties.clone()));
+        let file = arrow_writer(Destination::new(destination), layout.schema.clone(), &properties);
         let (mut file, _) = file.and_then(ArrowWriter::into_serialized_writer).map_err(to_io_error)?;
 
         // The `parquet` crate stores the metadata only inside its serialised Arrow schema, which readers without Arrow

@@ -19,6 +19,10 @@ const TIMEDELTA: &str = "datetime\ntimedelta";
 const UTC: &str = "datetime\ntimezone.utc";
 const DECIMAL: &str = "decimal\nDecimal";
 const UUID: &str = "uuid\nUUID";
+/// These functions build times with a zone or with nanoseconds.
+const MOMENT_OF: &str = "gristmill._codec.moments\nmoment_of";
+const TIME_OF: &str = "gristmill._codec.moments\ntime_of";
+const DURATION_OF: &str = "gristmill._codec.moments\nduration_of";
 
 /// Minimum number of rows in each list except the last. Field names are written once per list, so very wide rows would
 /// otherwise repeat them in every row.
@@ -82,8 +86,6 @@ pub(crate) struct Pickler<'o> {
     objects: HashMap<&'static str, usize>,
     /// Memo index of the field name that was written last.
     last: usize,
-    /// Whether a time lost digits, because Python keeps only microseconds.
-    pub(crate) has_lost_nanos: bool,
 }
 
 struct Memoized {
@@ -123,7 +125,6 @@ impl<'o> Pickler<'o> {
             names: HashMap::default(),
             objects: HashMap::default(),
             last: 0,
-            has_lost_nanos: false,
         };
         pickler.begin();
         pickler
@@ -301,7 +302,6 @@ impl<'o> Pickler<'o> {
     fn temporal(&mut self, class: &'static str, nanos: i128, fields: Range<usize>, zone: Zone) -> Result<(), String> {
         let mut parts = calendar(nanos)?;
         let [.., subsecond] = &mut parts;
-        self.has_lost_nanos |= *subsecond % 1000 != 0;
         *subsecond /= 1000;
         self.call(class, |pickler| {
             for field in &parts[fields] {
@@ -309,6 +309,18 @@ impl<'o> Pickler<'o> {
             }
             if zone == Zone::Utc {
                 pickler.object(UTC);
+            }
+        });
+        Ok(())
+    }
+
+    /// Appends a date with a time, in the zone with this name if there is one.
+    fn moment(&mut self, nanos: i128, zone_name: Option<&str>) -> Result<(), String> {
+        calendar(nanos)?;
+        self.call(MOMENT_OF, |pickler| {
+            pickler.int(nanos);
+            if let Some(name) = zone_name {
+                pickler.name(name.as_bytes());
             }
         });
         Ok(())
@@ -326,11 +338,15 @@ impl<'o> Pickler<'o> {
             Value::Bytes(bytes) => self.bytes(bytes),
             Value::Uuid(n) => self.call(UUID, |pickler| pickler.text(format!("{n:032x}").as_bytes())),
             Value::Date(days) => self.temporal(DATE, start_of(*days), DATE_FIELDS, Zone::Naive)?,
+            Value::Time(nanos) if nanos % 1000 != 0 => self.call(TIME_OF, |pickler| pickler.int((*nanos).into())),
+            Value::DateTime(nanos) if nanos % 1000 != 0 => self.moment(*nanos, None)?,
+            Value::Instant(nanos) if nanos % 1000 != 0 => self.moment(*nanos, Some("UTC"))?,
+            Value::Zoned(nanos, zone) => self.moment(*nanos, Some(zone.name()))?,
+            Value::Duration(nanos) if nanos % 1000 != 0 => self.call(DURATION_OF, |pickler| pickler.int(*nanos)),
             Value::Time(nanos) => self.temporal(TIME, (*nanos).into(), TIME_FIELDS, Zone::Naive)?,
             Value::DateTime(nanos) => self.temporal(DATETIME, *nanos, ALL_FIELDS, Zone::Naive)?,
             Value::Instant(nanos) => self.temporal(DATETIME, *nanos, ALL_FIELDS, Zone::Utc)?,
             Value::Duration(nanos) => {
-                self.has_lost_nanos |= nanos % 1000 != 0;
                 self.call(TIMEDELTA, |pickler| {
                     let days = 0;
                     let seconds = 0;

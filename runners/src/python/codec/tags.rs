@@ -2,7 +2,7 @@
 //! written as a tagged tuple, `(..., tag, content)`. The tag is one letter, as bytes, and the content is a number or a
 //! string. The other side is `_codec/tags.py`.
 
-use gristmill_engine::row::{MAX_DEPTH, Value};
+use gristmill_engine::row::{MAX_DEPTH, Value, Zone};
 
 use super::marshal::{Reader, begin, long, mark, number};
 
@@ -78,6 +78,10 @@ pub(crate) fn tagged(tag: u8, content: Value<'_>) -> Option<Value<'_>> {
         (b't', Value::Int(nanos)) => Value::Time(nanos.try_into().ok()?),
         (b'l', Value::Int(nanos)) => Value::DateTime(nanos),
         (b'z', Value::Int(nanos)) => Value::Instant(nanos),
+        (b'Z', Value::Text(text)) => {
+            let (nanos, name) = str::from_utf8(&text).ok()?.split_once(' ')?;
+            Value::instant(nanos.parse().ok()?, Zone::named(name))
+        }
         (b'p', Value::Int(nanos)) => Value::Duration(nanos),
         _ => return None,
     })
@@ -130,6 +134,7 @@ pub(crate) fn write(value: &Value<'_>, list_mark: u8, out: &mut Vec<u8>) {
         Value::Time(nanos) => (b't', Value::Int((*nanos).into())),
         Value::DateTime(nanos) => (b'l', Value::Int(*nanos)),
         Value::Instant(nanos) => (b'z', Value::Int(*nanos)),
+        Value::Zoned(nanos, zone) => (b'Z', Value::Text(format!("{nanos} {}", zone.name()).into_bytes().into())),
         Value::Duration(nanos) => (b'p', Value::Int(*nanos)),
     };
 

@@ -8,8 +8,8 @@ use gristmill_engine::row::{Batch, Value, calendar};
 
 use crate::python::codec::pickle::Pickler;
 
-/// Appends the columns of a batch. Returns whether any time value was truncated to microseconds.
-pub(super) fn write(batch: &Batch, out: &mut Vec<u8>) -> Result<bool, String> {
+/// Appends the columns of a batch.
+pub(super) fn write(batch: &Batch, out: &mut Vec<u8>) -> Result<(), String> {
     out.extend_from_slice(&(batch.len() as u32).to_le_bytes());
     let mut pickler = Pickler::new(out);
     let mut bytes = Vec::new();
@@ -26,6 +26,7 @@ pub(super) fn write(batch: &Batch, out: &mut Vec<u8>) -> Result<bool, String> {
         match (form, places) {
             (None, _) => pickler.text(b""),
             (Some(_), Some(places)) => pickler.text(places.to_string().as_bytes()),
+            (Some(b'Z'), None) => pickler.text(format!("Z{}", zone_name(&cells)).as_bytes()),
             (Some(letter), None) => pickler.text(&[letter]),
         }
 
@@ -54,7 +55,7 @@ pub(super) fn write(batch: &Batch, out: &mut Vec<u8>) -> Result<bool, String> {
     }
 
     pickler.finish();
-    Ok(pickler.has_lost_nanos)
+    Ok(())
 }
 
 /// Appends a column whose cells all have the same type, as 64-bit numbers or as NUL-terminated strings. Each null is
@@ -81,6 +82,7 @@ fn compact(cells: &[Value<'_>], out: &mut Vec<u8>) -> Option<u8> {
         Value::Float(_) => numbers!(b'f', Value::Float(x) => x),
         Value::DateTime(_) => numbers!(b'l', Value::DateTime(nanos) => micros(nanos)?),
         Value::Instant(_) => numbers!(b'z', Value::Instant(nanos) => micros(nanos)?),
+        Value::Zoned(..) => numbers!(b'Z', Value::Zoned(nanos, _) => micros(nanos)?),
         Value::Date(_) => numbers!(b'd', Value::Date(days) => ordinal(*days)?),
         Value::Text(_) => {
             for cell in filled {
@@ -93,6 +95,15 @@ fn compact(cells: &[Value<'_>], out: &mut Vec<u8>) -> Option<u8> {
         }
         _ => None,
     }
+}
+
+/// The name of the zone that the times of a column share.
+fn zone_name<'c>(cells: &'c [Value<'_>]) -> &'c str {
+    let name = cells.iter().find_map(|cell| match cell {
+        Value::Zoned(_, zone) => Some(zone.name()),
+        _ => None,
+    });
+    name.unwrap_or("UTC")
 }
 
 /// A time in microseconds. `None` if that would lose digits, or the time is outside of Python's range.

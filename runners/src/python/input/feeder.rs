@@ -14,8 +14,10 @@ use super::description::{Description, Settings, parsed_format_name};
 use super::groups::Groups;
 use super::join::Joiner;
 use super::json::JsonRows;
+use super::partition::Partition;
 use super::probe::Probe;
 use super::router::Router;
+use super::text::TextRecords;
 use crate::python::codec::pairs::DAMAGED;
 use crate::python::frame::{self, BATCH, Down};
 use crate::python::output::outlet::Outlet;
@@ -38,6 +40,8 @@ pub(crate) struct Feeder {
     kind: Kind,
     /// Input that does not fill a frame yet.
     batch: Vec<u8>,
+    /// Checks the records of `Kind::Lines` and `Kind::Records`.
+    texts: TextRecords,
     /// Holds the finished frames.
     pub(crate) router: Router,
     /// For each frame that the interpreter has not finished yet, the number of input bytes that it covers.
@@ -71,6 +75,7 @@ impl Feeder {
         let Settings { pass, reads_pairs, read, takes, is_strict, .. } = *settings;
         let read = read.cloned().unwrap_or_default();
         let skip = if is_strict { 0 } else { attempt.skip_bad_records };
+        let is_binary = read.is_raw || matches!(attempt.format, Format::Fixed(_));
         let datasets = pass.map_or(0, |pass| pass.reads.len());
         let kind = match (joining, attempt.format) {
             (Some(Joining::ByName(joiner)), _) => Kind::Join(joiner),
@@ -88,6 +93,7 @@ impl Feeder {
         let mut feeder = Self {
             kind,
             batch: Vec::new(),
+            texts: TextRecords::new(skip, is_binary),
             router: Router::new(takes, outlet),
             frame_input_lens: VecDeque::new(),
             is_strict,
@@ -114,7 +120,14 @@ impl Feeder {
     pub(crate) fn of_frames(frames: &[u8]) -> Self {
         let mut router = Router::new(Takes::Rows, Outlet::default());
         router.frames = frames.into();
-        Self { kind: Kind::Frames, batch: Vec::new(), router, frame_input_lens: VecDeque::new(), is_strict: false }
+        Self {
+            kind: Kind::Frames,
+            texts: TextRecords::default(),
+            batch: Vec::new(),
+            router,
+            frame_input_lens: VecDeque::new(),
+            is_strict: false,
+        }
     }
 
     /// Ends the current file and announces the next one. The interpreter rejects a file whose format differs from the
@@ -138,6 +151,15 @@ impl Feeder {
         let file = json!({"name": name, "parsed": parsed_format_name(format)});
         frame::append(Down::NextFile, &[file.to_string().as_bytes()], &mut self.router.frames);
         Ok(())
+    }
+
+    /// Sets the cells that folders add to the rows of the current file, before its first row.
+    pub(crate) fn set_partition(&mut self, partition: Partition) {
+        match &mut self.kind {
+            Kind::Csv(rows) => rows.partition = partition,
+            Kind::Json(rows) => rows.partition = partition,
+            _ => {}
+        }
     }
 
     /// Adds input, and returns how many bytes were consumed. Records that need no interpreter are appended to `out`.
@@ -204,8 +226,11 @@ impl Feeder {
             match &mut self.kind {
                 Kind::Csv(rows) => rows.push(&self.batch[start + 4..end], &mut self.router, out)?,
                 Kind::Json(rows) => rows.push(&self.batch[start..end], &mut self.router, out)?,
-                Kind::Lines => frame::append(Down::Lines, &[&self.batch[start..end]], &mut self.router.frames),
-                _ => frame::append(Down::Records, &[&self.batch[start..end]], &mut self.router.frames),
+                other => {
+                    let kind = if matches!(other, Kind::Lines) { Down::Lines } else { Down::Records };
+                    self.texts.push(kind, &self.batch[start..end], &mut self.router, &mut self.frame_input_lens);
+                    return Ok(());
+                }
             }
             self.frame_input_lens.push_back(end - start);
         }
@@ -240,13 +265,13 @@ impl Feeder {
         frame::append(Down::End, &[], &mut self.router.frames);
     }
 
-    /// Returns the answer to an [`Up::Fetch`](crate::python::frame::Up::Fetch), and an optional note for the user.
-    pub(crate) fn fetch(&self, payload: &[u8]) -> Result<(Vec<u8>, Option<&'static str>), String> {
+    /// Returns the answer to an [`Up::Fetch`](crate::python::frame::Up::Fetch).
+    pub(crate) fn fetch(&self, payload: &[u8]) -> Result<Vec<u8>, String> {
         if let Kind::Json(_) = self.kind
             && let Ok(number) = payload.try_into()
             && let Some(block) = self.router.held.lines(u64::from_le_bytes(number))
         {
-            return Ok((JsonRows::whole(block), None));
+            return Ok(JsonRows::whole(block));
         }
         self.router.fetch(payload)
     }
@@ -256,21 +281,29 @@ impl Feeder {
         match &mut self.kind {
             Kind::Json(rows) => std::mem::take(&mut rows.bad),
             Kind::Csv(rows) => std::mem::take(&mut rows.bad),
-            _ => Vec::new(),
+            _ => std::mem::take(&mut self.texts.bad),
+        }
+    }
+
+    /// Set if the task's join has found no match, because its sides have keys of different types.
+    pub(crate) fn key_mismatch(&self) -> Option<super::probe::Mismatch> {
+        if self.router.outlet.doubts.trusts_keys {
+            return None;
+        }
+        match &self.kind {
+            Kind::Groups(groups) => groups.types.mismatch(),
+            Kind::Join(joiner) => joiner.types().mismatch(),
+            Kind::Dataset(rows) => rows.probe.as_ref()?.types.mismatch(),
+            _ => None,
         }
     }
 
     /// A note for the user about the whole input.
     pub(crate) fn note(&self) -> Option<String> {
         match &self.kind {
-            Kind::Csv(rows) => rows.note.map(Into::into),
-            Kind::Groups(groups) => groups.types.note(),
-            Kind::Join(joiner) => joiner.types().note().or(self.router.note.map(Into::into)),
-            Kind::Dataset(rows) => match &rows.probe {
-                Some(probe) => probe.types.note(),
-                None => self.router.note.map(Into::into),
-            },
-            Kind::Lines | Kind::Json(_) | Kind::Records(_) | Kind::Frames => None,
+            Kind::Groups(_) => None,
+            Kind::Join(_) | Kind::Dataset(_) => self.router.note.map(Into::into),
+            Kind::Lines | Kind::Json(_) | Kind::Csv(_) | Kind::Records(_) | Kind::Frames => None,
         }
     }
 }

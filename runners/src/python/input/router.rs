@@ -146,15 +146,10 @@ impl Router {
             return Ok(());
         }
 
-        let note = match self.takes {
-            Takes::Views => views::frame(batch, self.reads.as_deref(), &mut self.frames)?,
-            takes => {
-                let as_arrow = takes == Takes::Tables || batch.has_own_rows();
-                of_batch(batch, as_arrow, &mut self.frames)?
-            }
-        };
-        self.note = self.note.or(note);
-        Ok(())
+        match self.takes {
+            Takes::Views => views::frame(batch, self.reads.as_deref(), &mut self.frames),
+            takes => of_batch(batch, takes == Takes::Tables, &mut self.frames),
+        }
     }
 
     /// Passes the payload of an [`Up::View`](crate::python::frame::Up::View) to the outlet.
@@ -163,14 +158,14 @@ impl Router {
         self.outlet.view(&view, out)
     }
 
-    /// Returns the rows of a view for the interpreter, and an optional note for the user.
-    pub(super) fn fetch(&self, payload: &[u8]) -> Result<(Vec<u8>, Option<&'static str>), String> {
+    /// Returns the rows of a view for the interpreter.
+    pub(super) fn fetch(&self, payload: &[u8]) -> Result<Vec<u8>, String> {
         const INVALID: &str = "its question about a batch is invalid";
         let (as_arrow, view) = payload.split_first().ok_or(INVALID)?;
         let view = View::read(view, |number| self.held.get(number))?;
         let batch = view.batch().ok_or(INVALID)?;
         let mut answer = Vec::new();
-        let note = views::describe(&batch, None, *as_arrow == 1, &mut answer)?;
-        Ok((answer, note))
+        views::describe(&batch, None, *as_arrow == 1, &mut answer)?;
+        Ok(answer)
     }
 }

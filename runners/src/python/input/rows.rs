@@ -7,9 +7,6 @@ use super::columns;
 use crate::python::codec::pickle::Pickler;
 use crate::python::frame::{Down, HEAD};
 
-const LOST_NANOS: &str = "a Parquet input has times with nanoseconds, which Python's own types cut to microseconds; \
-                          to keep them, use map_batch with batch_format = \"pyarrow\"";
-
 /// Appends a frame of rows, whose payload is written by `content`. `len` is the number of input bytes that the frame
 /// accounts for, by default the frame's own size.
 pub(crate) fn frame<T>(
@@ -35,21 +32,15 @@ pub(crate) fn frame<T>(
     result
 }
 
-/// Appends a frame with the rows of a batch. Returns a note for the user, if there is one.
-pub(crate) fn of_batch(batch: &Batch, as_arrow: bool, out: &mut Vec<u8>) -> Result<Option<&'static str>, String> {
+/// Appends a frame with the rows of a batch.
+pub(crate) fn of_batch(batch: &Batch, as_arrow: bool, out: &mut Vec<u8>) -> Result<(), String> {
     let kind = if as_arrow { Down::Batch } else { Down::Columns };
     frame(kind, None, &[], out, |out| content(batch, as_arrow, out))
 }
 
 /// Like [`of_batch`], without the frame.
-pub(super) fn content(batch: &Batch, as_arrow: bool, out: &mut Vec<u8>) -> Result<Option<&'static str>, String> {
-    if as_arrow {
-        batch.write_arrow(out)?;
-        return Ok(None);
-    }
-
-    let has_lost_nanos = columns::write(batch, out)?;
-    Ok(has_lost_nanos.then_some(LOST_NANOS))
+pub(super) fn content(batch: &Batch, as_arrow: bool, out: &mut Vec<u8>) -> Result<(), String> {
+    if as_arrow { batch.write_arrow(out) } else { columns::write(batch, out) }
 }
 
 /// Pickles each row of a batch as a separate list, so that any subset of the rows can be passed to [`frame_of_rows`].

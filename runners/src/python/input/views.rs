@@ -76,8 +76,8 @@ impl Held {
     }
 }
 
-/// Appends the frame for a batch that is held. Returns a note for the user, if there is one.
-pub(crate) fn frame(batch: &Batch, read: Option<&[String]>, out: &mut Vec<u8>) -> Result<Option<&'static str>, String> {
+/// Appends the frame for a batch that is held.
+pub(crate) fn frame(batch: &Batch, read: Option<&[String]>, out: &mut Vec<u8>) -> Result<(), String> {
     let as_arrow = false;
     rows::frame(Down::View, None, &[], out, |out| describe(batch, read, as_arrow, out))
 }
@@ -89,7 +89,7 @@ pub(crate) fn describe(
     read: Option<&[String]>,
     as_arrow: bool,
     out: &mut Vec<u8>,
-) -> Result<Option<&'static str>, String> {
+) -> Result<(), String> {
     let names = batch.names();
     let narrow = read.and_then(|read| {
         let is_read = |name: &&&str| read.iter().any(|column| column == *name);
@@ -97,12 +97,10 @@ pub(crate) fn describe(
         batch.select(&selected)
     });
     let sent = narrow.as_ref().unwrap_or(batch);
-    let needs_arrow = batch.has_own_rows() && !sent.names().is_empty();
-    let is_arrow = as_arrow || needs_arrow;
 
     let names = Value::List(names.iter().map(|name| Value::text(name.as_bytes())).collect());
-    begin(names, batch.len(), batch.size(), is_arrow, out);
-    rows::content(sent, is_arrow, out)
+    begin(names, batch.len(), batch.size(), as_arrow, out);
+    rows::content(sent, as_arrow, out)
 }
 
 /// Appends the header of `describe` for pickled rows, which have no column names.

@@ -66,22 +66,24 @@ const EMBEDDED: Programs = package!(
     "_client/": "__init__" "advice" "argument_types" "arrow_results" "attached" "call_counts" "cell_texts"
         "checkpoints" "cluster" "display" "errors" "hints" "images" "paths" "places" "profile" "progress" "record_table"
         "sequence" "session" "spellings" "stored" "stream" "tables" "user_tracebacks" "value_types";
-    "_codec/": "__init__" "arrow" "batches" "blocks" "cast_columns" "casts" "cells" "classes" "columns" "conversions"
-        "inference" "keys" "large_group" "libraries" "nearest" "nested" "origins" "results" "schemas" "series" "tables"
-        "tags" "types" "values";
+    "_codec/": "__init__" "array_columns" "arrow" "batches" "blocks" "cast_columns" "casts" "cells" "classes" "columns" "conversions"
+        "declared_columns" "detached" "flat_results" "held_values" "inference" "keys" "large_group" "libraries"
+        "moments" "nearest" "nested" "results" "schemas" "series" "tables" "tags" "tensors" "types" "values"
+        "zones";
     "_connectors/": "__init__" "files" "fragments" "sink";
-    "_dataset/": "__init__" "actions" "arguments" "base" "cast_types" "check" "dataset" "declarations" "file_heads"
-        "iteration" "joins" "keys_method" "keywords" "known_columns" "options" "reading" "reprs" "result" "saved_calls"
-        "service_options" "sources" "splits" "table" "totals" "write_options" "writers";
+    "_dataset/": "__init__" "actions" "annotations" "arguments" "base" "cast_types" "check" "dataset" "declarations"
+        "file_heads" "given_records" "iteration" "joins" "keys_method" "keywords" "known_columns" "options" "reading"
+        "reprs" "result" "saved_calls" "service_options" "sources" "splits" "table" "totals" "write_options" "writers";
     "_job_file/": "__init__" "check" "fingerprints" "job" "operators" "shadowed_builtins" "steps";
     "_operators/": "__init__" "base" "batches" "chains" "choosing" "columns" "combine" "declared" "each" "ends" "flows"
-        "groups" "joins" "limits" "numbering" "ordering" "reshaping" "saved_tables" "skipped" "sums" "totals" "views";
-    "_plan/": "__init__" "actions" "captions" "captures" "explain" "graph" "identities" "inference" "jobs" "lowering"
-        "narrow_groups" "needs" "nodes" "physical" "planner" "probing" "reshaped" "reshaping" "saving" "schema"
-        "shipping" "totals" "unsendable";
-    "_script/": "__init__" "bytecode" "context" "expressions" "failures" "generators" "literals" "logs" "masking"
-        "modules" "off_path" "process" "reach" "references" "scopes" "settings" "state" "subscripts" "user_warnings"
-        "values" "variables";
+        "groups" "handover" "joins" "limits" "numbering" "ordering" "reshaping" "saved_tables" "skipped" "sums" "totals"
+        "views";
+    "_plan/": "__init__" "actions" "captions" "captures" "class_arguments" "explain" "graph" "identities" "inference"
+        "jobs" "lowering" "narrow_groups" "needs" "nodes" "physical" "planner" "probing" "reshaped" "reshaping" "saving"
+        "schema" "script_classes" "shipping" "totals" "unsendable";
+    "_script/": "__init__" "bytecode" "context" "effects" "expressions" "failures" "generators" "literals" "logs"
+        "masking" "modules" "off_path" "process" "reach" "references" "scopes" "settings" "state" "subscripts"
+        "user_warnings" "values" "variables";
     "_task/": "__init__" "figures" "frames" "output" "pairs" "position" "profile" "raised" "shuffle" "streams" "task"
         "tracebacks" "views" "writer";
     "_worker/": "__init__" "actor" "again" "classes" "input" "main" "names" "plan" "raised" "released" "serve";

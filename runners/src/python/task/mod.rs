@@ -11,6 +11,7 @@ pub(crate) mod precautions;
 use gristmill_engine::app::Format;
 use gristmill_engine::error::Advice;
 use gristmill_engine::format::records;
+use gristmill_engine::input::PartitionCell;
 use gristmill_engine::job::Observer;
 use gristmill_engine::row::Batch;
 use gristmill_engine::runner::{Attempt, AttemptError, BadRecord, Counters, Failed, RangeRequest, Session};
@@ -79,8 +80,8 @@ pub(crate) struct Task<'t> {
     /// Bytes of all frames that were sent, and of those with which the interpreter has finished, as of its last heartbeat.
     sent_total: u64,
     finished_total: u64,
-    /// Name and format of each input file that was announced but not yet passed to the feeder.
-    next_inputs: Vec<(String, Format)>,
+    /// Name, format and partition of each input file that was announced but not yet passed to the feeder.
+    next_inputs: Vec<(String, Format, Vec<PartitionCell>)>,
     /// `None` for the task of a helper.
     calls: Option<Calls<'t>>,
     guard: Option<Guard<'t>>,
@@ -261,8 +262,9 @@ impl<'t> Task<'t> {
     }
 
     fn begin_input(&mut self, out: &mut Vec<u8>) -> Result<(), Failed> {
-        for (name, format) in self.next_inputs.drain(..) {
+        for (name, format, partition) in self.next_inputs.drain(..) {
             self.feeder.next_input(&name, format, out).map_err(failed)?;
+            self.feeder.set_partition(partition.into());
         }
         Ok(())
     }
@@ -395,10 +397,7 @@ impl<'t> Task<'t> {
             }
             Up::View => self.feeder.router.write_view(payload, out).map_err(failed),
             Up::Fetch => {
-                let (answer, note) = self.feeder.fetch(payload).map_err(failed)?;
-                if let Some(note) = note {
-                    self.notes.add(note, self.job_observer);
-                }
+                let answer = self.feeder.fetch(payload).map_err(failed)?;
                 let Some(calls) = &mut self.calls else { return Err(failed(frame.unexpected())) };
                 calls.reply(&answer);
                 Ok(())
@@ -468,9 +467,6 @@ impl<'t> Task<'t> {
     fn complete(&mut self, mut counters: Counters, out: &mut Vec<u8>) -> Result<(), Failed> {
         self.fold(out, Fold::flush)?;
         self.feeder.router.outlet.finish(&mut counters, out).map_err(failed)?;
-        if let Some(text) = &self.feeder.router.outlet.warning {
-            self.notes.warn(text, self.job_observer);
-        }
 
         self.counters = Some(counters);
         Ok(())
@@ -583,6 +579,9 @@ impl Session for Task<'_> {
                 }
             }
 
+            if let Some(mismatch) = self.feeder.key_mismatch() {
+                return Err(failed(mismatch.to_string()));
+            }
             if let Some(note) = &self.feeder.note() {
                 self.notes.add(note, self.job_observer);
             }
@@ -627,7 +626,14 @@ impl Session for Task<'_> {
     }
 
     fn next_input(&mut self, name: &str, format: Format) {
-        self.next_inputs.push((name.into(), format));
+        self.next_inputs.push((name.into(), format, Vec::new()));
+    }
+
+    fn set_partition(&mut self, cells: Vec<PartitionCell>) {
+        match self.next_inputs.last_mut() {
+            Some((_, _, partition)) => *partition = cells,
+            None => self.feeder.set_partition(cells.into()),
+        }
     }
 
     fn take_batch(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<bool, Failed> {

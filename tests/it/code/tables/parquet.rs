@@ -74,13 +74,11 @@ fn damage_fails_the_job_or_costs_its_row_group() {
     let f = Folder::new();
     let write = "pq.write_table(pa.table({'w': ['rye', 'oats']}), 'whole', row_group_size=1, compression='none', write_page_checksum=True)
 whole = open('whole', 'rb').read()
-open('cut', 'wb').write(whole[:-9]); open('changed', 'wb').write(whole.replace(b'rye', b'dye', 1))
-pq.write_table(pa.table({'t': pa.array([1], pa.timestamp('ns'))}), 'nanos')";
+open('cut', 'wb').write(whole[:-9]); open('changed', 'wb').write(whole.replace(b'rye', b'dye', 1))";
     f.outside(&python, write);
     for name in ["cut", "changed"] {
         f.run(&format!("run wordcount {name}")).refused("cut short or damaged");
     }
     assert_eq!(f.run("run wordcount cut changed --columns w --skip-bad-records 2").noted("skipped 2"), "oats\t1\n");
     f.fed("run wordcount", std::fs::read(f.path().join("whole")).unwrap()).refused("only from a file or a bucket");
-    f.job(SAME, "nanos").noted("nanoseconds");
 }

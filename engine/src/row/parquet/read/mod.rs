@@ -3,11 +3,12 @@
 //!
 //! `bytes` fetches the pages, and `types` corrects the types of columns. `prune` skips the row groups and rows that a
 //! filter excludes. `unread` handles columns that are not decoded, and `bands` handles files with very many columns.
-//! `footer` answers the questions of a table.
+//! `footer` answers the questions of a table, and `int96` checks old timestamps.
 
 mod bands;
 mod bytes;
 mod footer;
+mod int96;
 mod prune;
 mod types;
 pub(super) mod unread;
@@ -93,9 +94,7 @@ impl Reader {
         let file = Windows::new(read.clone(), len, Vec::new());
         let (entries, metadata) = guarded(&file, || {
             let footer = ParquetMetaDataReader::new().parse_and_finish(&file)?;
-            let metadata = ArrowReaderMetadata::try_new(with_row_count(footer).into(), Default::default())?;
-            let entries = metadata.schema().metadata.clone();
-            Ok((entries, types::corrected(metadata)?))
+            types::corrected(with_row_count(footer))
         })?;
         let mut groups = Vec::new();
         let mut first_row = 0u64;
@@ -390,6 +389,11 @@ impl Reader {
         let whole_group = self.metadata.metadata().row_group(group.number);
         let total_rows = u64::try_from(whole_group.num_rows()).unwrap_or(0);
         let rows = batch_rows(&chunks, total_rows, self.scan.batch_rows);
+        let is_first_slice = group.skipped == 0;
+        if is_first_slice {
+            let footer = self.metadata.metadata().file_metadata();
+            int96::refuse_nanoseconds(file, footer, &chunks, total_rows as usize)?;
+        }
 
         let reader = |mask| {
             let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file.clone(), self.metadata.clone());

@@ -83,7 +83,7 @@ pub(crate) fn encode_cell(cell: &Value<'_>, out: &mut Vec<u8>) -> Option<()> {
         }
         Value::Date(days) => put_time(1, (*days).into(), out),
         Value::DateTime(nanos) => put_time(2, *nanos, out),
-        Value::Instant(nanos) => put_time(3, *nanos, out),
+        Value::Instant(nanos) | Value::Zoned(nanos, _) => put_time(3, *nanos, out),
         Value::Time(nanos) => put_time(4, (*nanos).into(), out),
         Value::Duration(nanos) => put_time(5, *nanos, out),
         _ => {

@@ -20,7 +20,7 @@ pub(super) fn name(value: &Value<'_>) -> Option<&'static str> {
     Some(match value {
         Value::Date(_) => "date",
         Value::DateTime(_) => "datetime",
-        Value::Instant(_) => "datetime with a zone",
+        Value::Instant(_) | Value::Zoned(..) => "datetime with a zone",
         Value::Time(_) => "time",
         Value::Duration(_) => "timedelta",
         Value::Uuid(_) => "UUID",
@@ -42,7 +42,9 @@ pub(super) fn plain(value: &Value<'_>) -> Option<Vec<u8>> {
             push_digits(day, 2, &mut text);
             Value::Text(text.into())
         }
-        Value::DateTime(nanos) | Value::Instant(nanos) | Value::Duration(nanos) => Value::Int(*nanos),
+        Value::DateTime(nanos) | Value::Instant(nanos) | Value::Zoned(nanos, _) | Value::Duration(nanos) => {
+            Value::Int(*nanos)
+        }
         Value::Time(nanos) => Value::Int((*nanos).into()),
         Value::Uuid(n) => Value::Bytes(n.to_be_bytes().to_vec().into()),
         _ => return None,

@@ -260,10 +260,15 @@ impl Window {
             router.batch(&empty, out)?;
         }
 
-        for template in self.templates.iter().flat_map(|side| &side.all) {
-            if template.is_only_metadata() {
-                router.batch(template, out)?;
-            }
+        let [lefts, rights] = self.templates.each_ref().map(|side| &side.all);
+        for template in lefts.iter().filter(|template| template.is_only_metadata()) {
+            router.batch(template, out)?;
+        }
+        for template in rights.iter().filter(|template| template.is_only_metadata()) {
+            // In the result, these names belong to the columns of the left side.
+            let mut left_names = self.join.left_names(lefts);
+            left_names.extend(lefts.iter().flat_map(Batch::names).map(String::from));
+            router.batch(&template.without_labels_of(&left_names), out)?;
         }
         Ok(())
     }
