@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import importlib
 import random
 from collections import Counter
 from decimal import Decimal
@@ -13,7 +14,6 @@ from typing import Any, Callable, NamedTuple
 import gristmill as gm
 import numpy as np
 import pandas as pd
-import polars as pl
 import pyarrow as pa
 import pytest
 from conftest import chance_for, script
@@ -32,6 +32,10 @@ class Total:
     total: int
 
 
+def polars() -> Any:
+    return importlib.import_module("polars")
+
+
 def columns_of(numbers: list[int]) -> dict[str, list[Any]]:
     return {"n": numbers, "text": [f"#{n}" for n in numbers]}
 
@@ -45,8 +49,8 @@ TABLES: dict[str, Callable[[list[int]], Any]] = {
     "RecordBatch": lambda numbers: pa.RecordBatch.from_pydict(columns_of(numbers)),
     "Table": lambda numbers: pa.table(columns_of(numbers)),
     "pandas": lambda numbers: pd.DataFrame(columns_of(numbers)),
-    "polars": lambda numbers: pl.DataFrame(columns_of(numbers)),
-    "lazy": lambda numbers: pl.LazyFrame(columns_of(numbers)),
+    "polars": lambda numbers: polars().DataFrame(columns_of(numbers)),
+    "lazy": lambda numbers: polars().LazyFrame(columns_of(numbers)),
 }
 COLUMNS: dict[str, Callable[[list[int]], Any]] = {
     "lists": columns_of,
@@ -133,6 +137,7 @@ def check_random_shapes(chance: random.Random, may_need_actors: bool) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.one_version
 def test_random_shapes_give_the_records_of_a_plain_loop() -> None:
     chance = chance_for("shapes")
     with gm.in_process():
@@ -141,6 +146,7 @@ def test_random_shapes_give_the_records_of_a_plain_loop() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.one_version
 def test_random_shapes_of_classes_and_async_functions_give_the_records_of_a_plain_loop() -> None:
     chance = chance_for("shapes in actors")
     with gm.in_process():
