@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Literal, Sequence, TypedDict
 
-from gristmill._client import argument_types, tables
+from gristmill._client import tables
 from gristmill._client.errors import OutputExistsError
 from gristmill._client.paths import located
 from gristmill._client.places import Place
@@ -24,7 +24,6 @@ from gristmill._plan.nodes import (
     nodes_of,
     reads_files,
 )
-from gristmill._script import user_warnings
 
 if TYPE_CHECKING:
     from gristmill._dataset.dataset import Dataset
@@ -171,7 +170,7 @@ def sources_read_once(node: Node, only_new: object) -> list[Files]:
             "and without a cache between"
         )
 
-    for earlier in jobs_before(node, shares=True):
+    for earlier in jobs_before(node):
         if any(files in chosen for files in files_of(earlier)):
             raise ValueError(
                 "with only_new, the job cannot have cache or limit between the new files and the "
@@ -205,7 +204,7 @@ def check_overwrite(place: Place, last: Node, path: str) -> None:
     The program checks the files that a job does read.
     """
     is_cached = any(hides_files(node.operation) for node in nodes_of(last))
-    has_earlier_job = any(map(reads_files, jobs_before(last, shares=True)))
+    has_earlier_job = any(map(reads_files, jobs_before(last)))
     if not is_cached and not has_earlier_job:
         return
 
@@ -215,8 +214,3 @@ def check_overwrite(place: Place, last: Node, path: str) -> None:
             "next job with only_new could add them again; rebuild it from those files with "
             "only_new=True and without a cache or a limit, or delete it first"
         )
-
-
-def warn_of_hidden_folders(partition_columns: Sequence[str]) -> None:
-    for column in partition_columns:
-        argument_types.check_string("a column of partition_by", column)
