@@ -12,7 +12,7 @@ from types import GeneratorType
 from typing import TYPE_CHECKING, Any, Iterable, Iterator
 
 from gristmill._codec import arrow, libraries, series
-from gristmill._codec.array_columns import with_arrays
+from gristmill._codec.array_columns import uuid_columns, with_arrays
 from gristmill._codec.cells import as_array, is_array
 from gristmill._codec.inference import arrow_column
 from gristmill._codec.nearest import as_list, as_rows
@@ -129,8 +129,10 @@ def results_of_batch(format_: str, column: str | None, batch: Any, result: Any) 
 
 def schema_to_restore(format_: str, batch: Any) -> pa.Schema | None:
     """The fields of a batch that have lost something on their way to a function."""
-    if type(batch) is list or format_ in ("list", "pyarrow"):
+    if format_ in ("list", "pyarrow"):
         return None
+    if type(batch) is list:
+        return uuid_columns(batch) if format_ == "polars" else None
     return batch.schema
 
 
