@@ -18,9 +18,10 @@ from gristmill._codec.nearest import as_rows
 from gristmill._codec.values import unpacked, unpickled
 from gristmill._operators.base import Each, Operator
 from gristmill._operators.batches import KEY_MARK, Batches
-from gristmill._operators.chains import Work, chained
+from gristmill._operators.chains import Work, chained, functions_called
 from gristmill._operators.each import Read
 from gristmill._script import context
+from gristmill._script.effects import effects_of
 from gristmill._script.failures import Failure, Restart, UserError
 from gristmill._task import figures, profile
 from gristmill._task.frames import HEAD, MARSHAL_VERSION, TICKET, Down, Up
@@ -70,6 +71,7 @@ class Input:
         self.key = work.key
         operators = work.chain.operators
         self.first_operator = operators[0] if operators else Operator()
+        self.functions = functions_called(operators)
 
         file: str | None = description.name
         if self.is_dataset and not description.reads_file:
@@ -415,8 +417,8 @@ class Input:
     def read_large_group(self, first_runs: Any) -> list[LargeGroup]:
         """Collects the values of each side, up to the `GROUP_END` frame."""
         is_join = self.side_count > 1
-        user_functions = getattr(self.first_operator, "functions", ())
-        sides = [LargeGroup(may_change=bool(user_functions)) for _ in range(self.side_count)]
+        may_change = any(effects_of(function).changes for function in self.functions)
+        sides = [LargeGroup(may_change) for _ in range(self.side_count)]
 
         runs_by_side = first_runs if is_join else [first_runs]
         add_runs(sides, runs_by_side)
