@@ -12,7 +12,7 @@ from types import GeneratorType
 from typing import TYPE_CHECKING, Any, Iterable, Iterator
 
 from gristmill._codec import arrow, libraries, series
-from gristmill._codec.array_columns import uuid_columns, with_arrays
+from gristmill._codec.array_columns import uuid_columns
 from gristmill._codec.cells import as_array, is_array
 from gristmill._codec.inference import arrow_column
 from gristmill._codec.nearest import as_list, as_rows
@@ -96,7 +96,7 @@ def results_of_batch(format_: str, column: str | None, batch: Any, result: Any) 
         return (Whole(table),)
 
     if isinstance(result, Mapping) and result:
-        return (with_arrays(format_, batch, from_mapping(format_, batch, result)),)
+        return (from_mapping(format_, batch, result),)
 
     if is_single(result):
         raise TypeError(
@@ -114,7 +114,7 @@ def results_of_batch(format_: str, column: str | None, batch: Any, result: Any) 
     if type(result) is list:
         return (Whole(result),)
     if is_table(result):
-        return (with_arrays(format_, batch, Whole(materialised(result), schema)),)
+        return (Whole(materialised(result), schema),)
     if type(result) is tuple and not are_batch_items(result):
         raise ambiguous_tuple(result)
     if hasattr(result, "to_pylist"):
