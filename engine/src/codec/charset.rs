@@ -1,15 +1,64 @@
-//! Text encodings: finds them by name, byte order mark or content, and converts text to UTF-8, which apps expect.
+//! Text encodings: finds them by name or byte order mark, and converts text to UTF-8, which apps expect. No encoding is
+//! guessed: text that does not fit its encoding is an error.
 
 use std::fmt;
 use std::io::{self, Read};
 use std::str::FromStr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
 
-use encoding_rs::{CoderResult, Decoder, UTF_8, UTF_16BE, UTF_16LE};
+use encoding_rs::{Decoder, DecoderResult, UTF_8};
+
+use crate::error::Advice;
 
 /// Bytes that a [`Recoded`] stream converts at a time.
 const BLOCK: usize = 64 << 10;
+
+/// The first byte of a record that is not UTF-8.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("it has text that is not UTF-8 (0x{byte:02X} at its byte {offset}); {}", Advice::NameEncoding)]
+pub struct NotUtf8 {
+    offset: usize,
+    byte: u8,
+}
+
+impl NotUtf8 {
+    /// The offset of the byte in the text that was checked.
+    pub fn offset(self) -> usize {
+        self.offset
+    }
+}
+
+/// Checks text that becomes a string.
+///
+/// # Errors
+/// Fails if it is not UTF-8.
+#[inline]
+pub fn check_utf8(text: &[u8]) -> Result<&str, NotUtf8> {
+    simdutf8::compat::from_utf8(text).map_err(|error| {
+        let offset = error.valid_up_to();
+        NotUtf8 { offset, byte: text[offset] }
+    })
+}
+
+/// Whether every other byte at the start of a file is NUL or another control character, as in UTF-16 without a byte
+/// order mark. Such text is often valid UTF-8 too, so [`check_utf8`] would let it pass.
+pub(crate) fn has_wide_characters(head: &[u8]) -> bool {
+    /// Minimum and maximum number of characters to examine. Binary data could match a shorter sequence by chance.
+    const MIN_PAIRS: usize = 4;
+    const MAX_PAIRS: usize = 32;
+
+    let (pairs, _) = head.as_chunks::<2>();
+    let pairs = &pairs[..pairs.len().min(MAX_PAIRS)];
+    if pairs.len() < MIN_PAIRS || pairs.contains(&[0, 0]) {
+        return false;
+    }
+
+    let is_control = |byte: u8| byte.is_ascii_control() && !byte.is_ascii_whitespace();
+    let has_high_bytes_at = |index: usize| {
+        let others = pairs.iter().filter(|pair| !is_control(pair[index])).count();
+        others <= pairs.len() / 8 && pairs.iter().any(|pair| pair[index] == 0)
+    };
+    has_high_bytes_at(0) || has_high_bytes_at(1)
+}
 
 /// A text encoding of the WHATWG Encoding Standard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,29 +68,6 @@ impl Encoding {
     /// The encoding indicated by a byte order mark at the start of `head`, if there is one.
     pub(crate) fn from_byte_order_mark(head: &[u8]) -> Option<Self> {
         encoding_rs::Encoding::for_bom(head).map(|(encoding, _)| Self(encoding))
-    }
-
-    /// Detects UTF-16 without a byte order mark. Relies on the text beginning with ASCII characters, for which every
-    /// other byte is NUL.
-    pub(crate) fn guessed(head: &[u8]) -> Option<Self> {
-        /// Minimum and maximum number of characters to examine. Binary data could match a shorter sequence by chance.
-        /// The maximum allows non-ASCII characters later in the text.
-        const MIN_PAIRS: usize = 4;
-        const MAX_PAIRS: usize = 32;
-        let (pairs, _) = head.as_chunks::<2>();
-        let pairs = &pairs[..pairs.len().min(MAX_PAIRS)];
-        if pairs.len() < MIN_PAIRS {
-            return None;
-        }
-
-        let nul_at = |index: usize| pairs.iter().all(|pair| pair[index] == 0 && pair[1 - index] != 0);
-        if nul_at(1) {
-            Some(Self(UTF_16LE))
-        } else if nul_at(0) {
-            Some(Self(UTF_16BE))
-        } else {
-            None
-        }
     }
 
     pub(crate) fn is_utf8(self) -> bool {
@@ -72,7 +98,7 @@ impl fmt::Display for Encoding {
     }
 }
 
-/// Converts a stream of text to UTF-8, and removes a byte order mark.
+/// Converts a stream of text to UTF-8, and removes a byte order mark. Fails at bytes that its encoding does not define.
 pub(crate) struct Recoded<R> {
     inner: R,
     decoder: Decoder,
@@ -83,18 +109,14 @@ pub(crate) struct Recoded<R> {
     /// Number of bytes of `text` that the caller has already read.
     position: usize,
     ended: bool,
-    /// The number of this input.
-    input: u32,
-    /// The lowest number of an input with bytes that are invalid in its encoding. Shared by all inputs.
-    first_malformed: Arc<AtomicU32>,
+    /// Number of bytes that the decoder has consumed.
+    consumed: u64,
 }
 
 impl<R: Read> Recoded<R> {
-    pub(crate) fn new(encoding: Encoding, inner: R, input: u32, first_malformed: Arc<AtomicU32>) -> Self {
+    pub(crate) fn new(encoding: Encoding, inner: R) -> Self {
         let decoder = encoding.0.new_decoder_with_bom_removal();
-        let raw = Vec::new();
-        let text = Vec::new();
-        Self { inner, decoder, raw, start: 0, text, position: 0, ended: false, input, first_malformed }
+        Self { inner, decoder, raw: Vec::new(), start: 0, text: Vec::new(), position: 0, ended: false, consumed: 0 }
     }
 
     fn convert_more(&mut self) -> io::Result<()> {
@@ -107,17 +129,22 @@ impl<R: Read> Recoded<R> {
 
         self.text.resize(BLOCK, 0);
         self.position = 0;
-        let (result, read, written, malformed) =
-            self.decoder.decode_to_utf8(&self.raw[self.start..], &mut self.text, self.ended);
+        let (result, read, written) =
+            self.decoder.decode_to_utf8_without_replacement(&self.raw[self.start..], &mut self.text, self.ended);
         self.text.truncate(written);
         self.start += read;
+        self.consumed += read as u64;
 
-        // If the buffer was too small, the decoder has more output and must be called again.
-        if result != CoderResult::InputEmpty {
-            self.ended = false;
-        }
-        if malformed {
-            self.first_malformed.fetch_min(self.input, Ordering::Relaxed);
+        match result {
+            DecoderResult::InputEmpty => {}
+            // The decoder has more output, and must be called again.
+            DecoderResult::OutputFull => self.ended = false,
+            DecoderResult::Malformed(len, consumed_after) => {
+                let offset = self.consumed.saturating_sub(u64::from(len) + u64::from(consumed_after));
+                let encoding = Encoding(self.decoder.encoding());
+                let message = format!("its byte {offset} is not valid in {encoding}; {}", Advice::NameEncoding);
+                return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+            }
         }
         Ok(())
     }
@@ -165,12 +192,12 @@ mod tests {
     }
 
     #[test]
-    fn utf16_without_a_byte_order_mark_is_detected_in_ascii_text() {
-        let guess = |bytes: &[u8]| Encoding::guessed(bytes).map(|encoding| encoding.to_string());
-        assert_eq!(guess(b"a\0b\0c\0\n\0").as_deref(), Some("utf-16le"));
-        assert_eq!(guess(b"\0a\0b\0c\0\n").as_deref(), Some("utf-16be"));
-        for other in [b"a\0b\0" as &[u8], b"abcdefgh", b"a\0b\0cd\0\0", b"\0\0\0\0\0\0\0\0", b""] {
-            assert_eq!(guess(other), None, "{other:?}");
+    fn utf16_without_a_byte_order_mark_is_told_from_other_bytes() {
+        for wide in [b"a\0b\0c\0\n\0" as &[u8], b"\0a\0b\0c\0\n", b"\x16\x04\x16\x04 \0\x16\x04"] {
+            assert!(has_wide_characters(wide), "{wide:?}");
+        }
+        for other in [b"a\0b\0" as &[u8], b"abcdefgh", b"a\0b\0cd\0\0", b"\0\0\0\0\0\0\0\0", b"a\nb\0c\nd\n", b""] {
+            assert!(!has_wide_characters(other), "{other:?}");
         }
     }
 
@@ -180,21 +207,17 @@ mod tests {
             let unit = |unit: u16| if big { unit.to_be_bytes() } else { unit.to_le_bytes() };
             let bytes: Vec<u8> = std::iter::once(0xfeff).chain(text.encode_utf16()).flat_map(unit).collect();
             let encoding = Encoding::from_byte_order_mark(&bytes).unwrap();
-            let malformed = Arc::new(AtomicU32::new(9));
             let pieces = bytes.chunks(step).fold(Box::new(io::empty()) as Box<dyn Read>, |all, piece| Box::new(all.chain(piece)));
             let mut got = String::new();
-            Recoded::new(encoding, pieces, 1, malformed.clone()).read_to_string(&mut got).unwrap();
+            Recoded::new(encoding, pieces).read_to_string(&mut got).unwrap();
             prop_assert_eq!(got, text);
-            prop_assert_eq!(malformed.load(Ordering::Relaxed), 9);
         }
     }
 
     #[test]
-    fn an_odd_byte_at_the_end_of_utf16_is_replaced_and_recorded() {
-        let malformed = Arc::new(AtomicU32::new(9));
-        let mut got = String::new();
+    fn an_odd_byte_at_the_end_of_utf16_is_refused() {
         let utf16 = Encoding::from_byte_order_mark(b"\xff\xfe").unwrap();
-        Recoded::new(utf16, &b"\xff\xfea\0b"[..], 1, malformed.clone()).read_to_string(&mut got).unwrap();
-        assert_eq!((got.as_str(), malformed.load(Ordering::Relaxed)), ("a\u{fffd}", 1));
+        let error = Recoded::new(utf16, &b"\xff\xfea\0b"[..]).read_to_string(&mut String::new()).unwrap_err();
+        assert!(error.to_string().starts_with("its byte 4 is not valid in utf-16le"), "{error}");
     }
 }

@@ -338,8 +338,8 @@ impl Observer for Notes {
 }
 
 #[test]
-fn every_kind_of_job_notes_non_utf8_input_once() {
-    let world = World::of(&[&b"plain\n"[..], b"caf\xe9\n", b"se\xf1or\n"]);
+fn every_kind_of_job_notes_a_document_once() {
+    let world = World::of(&[&b"plain\n"[..], b"%PDF-1.7\n", b"%PDF-2.0\n"]);
     let code = [Reduces::None, Reduces::Identity, Reduces::Code].map(|reduces| count().job(reduces, false));
     let app = AppJob(Listing::<Places>::new(Keys::Within));
     for job in code.iter().map(|job| job as &dyn Job).chain([&app as &dyn Job]) {
@@ -348,7 +348,7 @@ fn every_kind_of_job_notes_non_utf8_input_once() {
         let (options, target) = (world.options(Shape::parts(2), Run::PLAIN), Target::Writer(Box::new(std::io::sink())));
         job.run("test", world.inputs(), &options, target, &context).unwrap();
         let notes = notes.0.into_inner().unwrap();
-        assert!(notes.len() == 1 && notes[0].contains("00001 is not UTF-8"), "{notes:?}");
+        assert!(notes.len() == 1 && notes[0].contains("00001 is a PDF document"), "{notes:?}");
     }
 }
 

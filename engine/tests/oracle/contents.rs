@@ -52,10 +52,9 @@ fn codecs_and_encodings_are_detected_whatever_the_file_name() {
         ("d.zst", compressed(Compression::Deflate, bytes)),
         ("e", utf16(&text, u16::to_le_bytes)),
         ("f.lz4", compressed(Compression::Bzip2, &utf16(&text, u16::to_be_bytes))),
-        ("g", utf16(&text, u16::to_le_bytes)[2..].to_vec()),
         ("h", compressed(Compression::Gzip, b"few:1\n")),
     ];
-    same(&World::of(&[bytes, bytes, bytes, bytes, bytes, bytes, bytes, b"few:1\n"]), &World::named(files));
+    same(&World::of(&[bytes, bytes, bytes, bytes, bytes, bytes, b"few:1\n"]), &World::named(files));
 }
 
 #[test]

@@ -87,12 +87,10 @@ fn keys_and_values_keep_their_python_types() {
         1000000000000000000000000000000\tint\ninf\tfloat\nraw\tbytes\na\tstr\nb\tstr\nmap\t{\"a\": [1, 2.5, null]}\npoint\t7\n\
         set\t[1, 2]\ntext\té€\n[1, \"a\"]\ttuple\n[1, \"z\"]\ttuple\n";
     assert_eq!(f.made(code, &[]), expected);
-    // Bytes that are not valid UTF-8 are passed on unchanged.
     let f = folder(b"\xfa\xfb a\r\nb\n".as_slice());
     let echo = "def map(key, value):\n    yield value, 1\n";
-    f.file("job.py", echo);
-    let done = f.command(program()).args(["run", "python", "job.py", "in"]).output().unwrap();
-    assert_eq!(done.stdout, b"b\t1\n\xfa\xfb a\t1\n", "{}", String::from_utf8_lossy(&done.stderr));
+    f.python(echo, &["in"]).refused("not UTF-8 (0xFA at its byte 0)");
+    assert_eq!(f.python(echo, &["in", "--skip-bad-records", "1"]).out, "b\t1\n");
 }
 
 #[test]
@@ -171,11 +169,11 @@ fn rows_are_dictionaries_however_the_table_was_saved() {
     let code = "def map(key, value):\n    yield value['text'], len(value)\n";
     let done = f.python(code, &["one", "--input-format", "csv"]);
     assert_eq!(done.out, "a, b; c\t1\nfine\t1\n", "{}", done.err);
-    // Rows with too few or too many cells are handled as in `csv.DictReader`.
+    // Missing cells are None, and a row with too many is a bad record.
     f.file("ragged", "a|b\n1\n2|3|4|5\n");
-    let code = "def map(key, value):\n    yield value['a'], [value['b'], value.get(None)]\n";
-    let done = f.python(code, &["ragged", "--input-format", "csv:|"]);
-    assert_eq!(done.out, "1\t[null, null]\n2\t[\"3\", [\"4\", \"5\"]]\n", "{}", done.err);
+    let code = "def map(key, value):\n    yield value['a'], [value['b']]\n";
+    let done = f.python(code, &["ragged", "--input-format", "csv:|", "--skip-bad-records", "1"]);
+    assert_eq!(done.out, "1\t[null]\n", "{}", done.err);
 }
 
 /// Each file has its own header. The 12 MB file is split into several map tasks, in the middle of multi-line cells.
@@ -517,7 +515,7 @@ fn text_that_is_not_utf8_is_written_and_reported() {
     f.file("job.py", "def map(key, value):\n    yield '\\ud83d cut', '\\udcff'\n");
     let done = f.command(program()).args(["run", "python", "job.py", "in"]).output().unwrap();
     assert_eq!(done.stdout, b"\xed\xa0\xbd cut\t\xff\n", "{}", String::from_utf8_lossy(&done.stderr));
-    f.file("in", b"caf\xe9\n".as_slice());
+    f.file("in", "caf\u{e9}\n");
     let code = "import gristmill, sys\ndef map(key, value):\n    gristmill.counter('words', value, 2**70)\n    sys.stderr.write('no end')\n    yield 1, 1\n";
     let done = f.python(code, &["in"]);
     assert!(

@@ -19,33 +19,24 @@ fn compressed_files_and_pipes_are_recognised_by_their_content() {
 }
 
 #[test]
-fn text_in_another_encoding_is_noted_once_or_converted() {
+fn text_in_another_encoding_is_sorted_as_bytes_or_converted() {
     let f = Folder::new();
     f.file("a", "plain\n");
     f.file("b", b"caf\xe9\n");
     f.file("c", b"se\xf1or\n");
-    let told = f.run("run sort a b c");
-    let note = "gristmill: b is not UTF-8 and was read as it is; if all inputs have another encoding, name it with --encoding\n";
-    assert_eq!((told.code, told.err.as_str()), (Some(0), note));
+    f.out("run sort a b c --reducers 1 -o bytes");
+    assert_eq!(std::fs::read(f.path().join("bytes/part-00000")).unwrap(), b"caf\xe9\nplain\nse\xf1or\n");
     let read = f.run("run sort a b c --encoding latin-1");
     assert_eq!((read.out.as_str(), read.err.as_str()), ("caf\u{e9}\nplain\nse\u{f1}or\n", ""));
 }
 
 #[cfg(feature = "scripts")]
 #[test]
-fn scripts_and_python_functions_note_text_that_is_not_utf8() {
+fn scripts_get_bytes_that_are_not_utf8() {
     let f = Folder::new();
-    f.file("a", b"caf\xe9\n");
-    f.file("job.py", "def map(key, value):\n    yield value, 1\n");
-    let run = |args: &str| f.command(program()).arg("run").args(args.split(' ')).output().unwrap();
-    for args in [
-        "streaming -input a -output s -mapper cat",
-        "streaming -input a -output t -mapper cat -numReduceTasks 0",
-        "python job.py a -o p",
-    ] {
-        let told = ended(run(args));
-        assert!(told.code == Some(0) && told.err.matches("a is not UTF-8").count() == 1, "{args}: {told:?}");
-    }
+    f.file("a", b"caf\xe9\t1\n");
+    f.out("run streaming -input a -output out -mapper cat");
+    assert_eq!(std::fs::read(f.path().join("out/part-00000")).unwrap(), b"caf\xe9\t1\n");
 }
 
 #[cfg(feature = "scripts")]
@@ -72,7 +63,7 @@ fn scripts_read_records_of_several_lines() {
 }
 
 #[test]
-fn a_file_of_bgzip_without_its_end_mark_gets_a_note() {
+fn a_file_of_bgzip_without_its_end_mark_is_truncated() {
     let block = |text: &[u8]| {
         let packed = &gzip(text)[10..];
         let size = (packed.len() as u16 + 17).to_le_bytes();
@@ -81,6 +72,7 @@ fn a_file_of_bgzip_without_its_end_mark_gets_a_note() {
     let f = Folder::new();
     f.file("cut.gz", block(b"rye\n"));
     f.file("whole.gz", [block(b"rye\n"), block(b"")].concat());
-    assert!(f.run("run wordcount cut.gz").err.contains("cut.gz may be truncated"));
+    let cut = f.run("run wordcount cut.gz");
+    assert!(cut.code != Some(0) && cut.err.contains("truncated"), "{cut:?}");
     assert!(!f.run("run wordcount whole.gz").err.contains("truncated"));
 }

@@ -36,7 +36,7 @@ def line() -> str:
 
 def parsed(text: str) -> str:
     try:
-        return ascii(json.loads(text)) + "\n"
+        return ascii(json.loads(text.encode())) + "\n"
     except ValueError:
         return ""
 

@@ -5,16 +5,19 @@
 //! integers and unpaired surrogates, which the JSON crates reject or round. Source: `Lib/json/decoder.py` and
 //! `scanner.py` of CPython.
 
+mod partition;
 mod sinks;
 
 use std::borrow::Cow;
 
+use gristmill_engine::codec::charset::check_utf8;
 use gristmill_engine::row::Value;
 use gristmill_engine::runner::BadRecord;
 
+use super::partition::Partition;
 use super::router::Router;
 use super::{rows, views};
-use crate::python::codec::pickle::{Pickler, with_surrogates};
+use crate::python::codec::pickle::Pickler;
 use crate::python::frame::Down;
 use crate::python::output::census::Census;
 use crate::python::plan::Takes;
@@ -40,6 +43,7 @@ pub(crate) struct JsonRows {
     bytes_read: usize,
     pub(crate) bad: Vec<BadRecord>,
     content: Vec<u8>,
+    pub(crate) partition: Partition,
     /// The fields to read from each object; all if empty.
     columns: Vec<String>,
 }
@@ -51,7 +55,6 @@ impl JsonRows {
 
     /// Parses a block of whole lines, and passes its rows to the router.
     pub(crate) fn push(&mut self, block: &[u8], router: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
-        let is_utf8 = str::from_utf8(block).is_ok();
         let earlier_bad = self.bad.len();
         let columns = std::mem::take(&mut self.columns);
 
@@ -60,15 +63,14 @@ impl JsonRows {
             self.count(block, &columns, census);
             router.skip(block.len());
             is_routed = true;
-        } else if is_utf8
-            && router.takes_values()
+        } else if router.takes_values()
             && let Some(rows) = self.rows(block, &columns, u64::MAX).finish()
         {
             is_routed = router.rows(&rows, block.len(), out)?;
         }
         if !is_routed {
             self.bad.truncate(earlier_bad);
-            self.send_pickled(block, is_utf8, &columns, router);
+            self.send_pickled(block, &columns, router);
         }
 
         self.bytes_read += block.len();
@@ -78,18 +80,19 @@ impl JsonRows {
 
     /// Adds the records of a block to a census.
     fn count(&mut self, block: &[u8], columns: &[String], census: &mut Census) {
-        let block = with_surrogates(block);
-        let records = self.rows(&block, columns, census.room()).into_records();
+        let records = self.rows(block, columns, census.room()).into_records();
         census.rows(&records);
     }
 
     /// Pickles the rows of a block, and appends their frame for the interpreter.
-    fn send_pickled(&mut self, block: &[u8], is_utf8: bool, columns: &[String], router: &mut Router) {
+    fn send_pickled(&mut self, block: &[u8], columns: &[String], router: &mut Router) {
+        // `whole` completes a view from its lines alone, which lack the cells of folders.
+        let may_narrow = columns.is_empty() && self.partition.is_empty();
         let (kind, fields) = match &router.reads {
-            Some(reads) if router.takes == Takes::Views && columns.is_empty() => (Down::View, Fields::Read(reads)),
+            Some(reads) if router.takes == Takes::Views && may_narrow => (Down::View, Fields::Read(reads)),
             _ => (Down::Rows, Fields::of(columns)),
         };
-        let offsets = self.pickle(block, is_utf8, fields);
+        let offsets = self.pickle(block, fields);
 
         rows::frame(kind, Some(block.len()), &offsets, router.frames_for_interpreter(), |out| {
             if kind == Down::View {
@@ -106,8 +109,7 @@ impl JsonRows {
     /// rows.
     pub(super) fn whole(block: &[u8]) -> Vec<u8> {
         let mut rows = Self::new(u64::MAX, Vec::new());
-        let is_utf8 = str::from_utf8(block).is_ok();
-        let offsets = rows.pickle(block, is_utf8, Fields::All);
+        let offsets = rows.pickle(block, Fields::All);
 
         let mut header = Vec::new();
         views::begin_rows(offsets.len(), block.len(), &mut header);
@@ -116,13 +118,16 @@ impl JsonRows {
 
     /// Calls `parse` with each line and its offset, and records the lines that fail in `self.bad`.
     fn each_line<'b>(&mut self, block: &'b [u8], mut parse: impl FnMut(&'b [u8], usize) -> Result<(), String>) {
+        let is_utf8 = check_utf8(block).is_ok();
         let mut start = 0;
         for end in memchr::memchr2_iter(b'\n', b'\r', block).chain([block.len()]) {
             if self.bad.len() as u64 > self.skip {
                 break;
             }
             let line = &block[start..end];
-            if let Err(reason) = parse(line, start) {
+            let parsed =
+                if !is_utf8 && let Err(error) = check_utf8(line) { Err(error.to_string()) } else { parse(line, start) };
+            if let Err(reason) = parsed {
                 self.bad.push(BadRecord { at: self.bytes_read + start, reason, record: line.into() });
             }
             start = end + 1;
@@ -132,13 +137,14 @@ impl JsonRows {
     /// Parses lines until it has `max_rows` rows. Later lines may be invalid.
     fn rows<'b>(&mut self, block: &'b [u8], columns: &'b [String], max_rows: u64) -> Rows<'b> {
         let mut rows = Rows::default();
+        let partition = self.partition.clone();
         self.each_line(block, |text, _| {
             let mark = rows.mark();
             if mark as u64 >= max_rows {
                 return Ok(());
             }
 
-            let parsed = Parser { text, at: 0 }.line(Fields::of(columns), &mut rows);
+            let parsed = Parser { text, at: 0 }.line_in(&partition, Fields::of(columns), &mut rows);
             if parsed.is_err() {
                 rows.return_to(mark);
             }
@@ -148,18 +154,16 @@ impl JsonRows {
     }
 
     /// Pickles the rows of a block into `self.content`. Returns the offset of each row's line in the block.
-    fn pickle(&mut self, block: &[u8], is_utf8: bool, fields: Fields<'_>) -> Vec<u32> {
+    fn pickle(&mut self, block: &[u8], fields: Fields<'_>) -> Vec<u32> {
         let mut content = std::mem::take(&mut self.content);
         let mut offsets = Vec::new();
         content.clear();
         let mut pickler = Pickler::new(&mut content);
-        self.each_line(block, |line, start| {
+        let partition = self.partition.clone();
+        self.each_line(block, |text, start| {
             pickler.next_row();
             let mark = pickler.mark();
-            let escaped = if is_utf8 { None } else { Some(with_surrogates(line)) };
-            let text = escaped.as_deref().unwrap_or(line);
-
-            let parsed = Parser { text, at: 0 }.line(fields, &mut pickler);
+            let parsed = Parser { text, at: 0 }.line_in(&partition, fields, &mut pickler);
             let count = parsed.inspect_err(|_| pickler.return_to(mark))?;
             offsets.extend(std::iter::repeat_n(start as u32, count));
             Ok(())
@@ -241,7 +245,7 @@ impl<'t> Parser<'t> {
             sink.name(name.as_bytes().into());
             match start {
                 Some(at) => Self { text: self.text, at }.value(FIELD_DEPTH, sink)?,
-                None => sink.scalar(Value::Null),
+                None => sink.absent(),
             }
         }
 
