@@ -128,10 +128,10 @@ def test_advice_about_quotes_names_the_argument_that_helps() -> None:
 def test_notes_skipped_records_and_counters_are_told(
     place: str, request: pytest.FixtureRequest, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    Path(place, "rows.csv").write_text("n,n\n1,2\n")
+    Path(place, "rows.csv").write_text("Sales\n\nn,m\n1,2\n")
     Path(place, "in").write_text("1\n{\n3\n")
     gm.read_csv(f"{place}/rows.csv").count()
-    assert "rows.csv has a header with repeated names" in capsys.readouterr().err
+    assert "rows.csv has rows above its header" in capsys.readouterr().err
     choose(request.node.callspec.params["place"], request, skip_bad_records=1)
     numbers = gm.read_json(f"{place}/in").map(lambda n: gm.counter("numbers", "seen"))
     assert (numbers.count(), numbers.bad_records, numbers.counters) == (2, 1, {"numbers:seen": 2})

@@ -182,9 +182,9 @@ def test_a_batch_that_is_taken_for_columns_gets_a_hint() -> None:
 
 
 def test_a_note_advises_in_python(capfd: pytest.CaptureFixture[str]) -> None:
-    Path("names.txt").write_bytes(b"caf\xe9\n")
-    gm.read_text("names.txt").collect()
-    assert "name it with encoding=..." in capfd.readouterr().err
+    Path("sales.csv").write_text("Sales\n\nitem,sold\nrye,1\n")
+    gm.read_csv("sales.csv").collect()
+    assert 'as in options="header=1"' in capfd.readouterr().err
 
 
 def test_each_advice_of_the_program_has_words_in_python() -> None:

@@ -50,8 +50,6 @@ pub struct Decoder<'s> {
     /// Whether the last frame was a non-empty bgzip block. If so, bgzip's end mark, an empty block, should still
     /// follow.
     awaits_end_mark: bool,
-    /// Called if a bgzip file ends without its end mark.
-    on_missing_end_mark: Box<dyn Fn() + Send + 's>,
 }
 
 enum State {
@@ -82,22 +80,19 @@ impl<'s> Decoder<'s> {
     /// Fails only if the codec cannot be initialised. Nothing is read from `inner` yet.
     pub fn new(kind: Compression, inner: Box<dyn Read + Send + 's>, name: Arc<str>) -> io::Result<Self> {
         let codec = codec(kind, Compressed::new(inner), None)?;
-        let on_missing_end_mark = Box::new(|| ());
-        Ok(Self { codec, kind, name, state: State::Fresh, awaits_end_mark: false, on_missing_end_mark })
+        Ok(Self { codec, kind, name, state: State::Fresh, awaits_end_mark: false })
     }
 
     /// Creates a decoder that also accepts zstd windows above 128 MiB, as long as they fit into the memory budget
-    /// `windows`. It calls `on_missing_end_mark` if a bgzip file lacks its end mark. That is not an error, because
-    /// early versions of bgzip wrote no end mark.
+    /// `windows`.
     pub(crate) fn with_window_budget(
         kind: Compression,
         inner: Box<dyn Read + Send + 's>,
         name: Arc<str>,
         windows: Windows,
-        on_missing_end_mark: Box<dyn Fn() + Send + 's>,
     ) -> io::Result<Self> {
         let codec = codec(kind, Compressed::new(inner), Some(windows))?;
-        Ok(Self { codec, kind, name, state: State::Fresh, awaits_end_mark: false, on_missing_end_mark })
+        Ok(Self { codec, kind, name, state: State::Fresh, awaits_end_mark: false })
     }
 
     /// Compressed bytes consumed so far, for progress.
@@ -146,12 +141,8 @@ impl<'s> Decoder<'s> {
             Next::End if fresh && !may_be_empty => {
                 return Err(self.truncated());
             }
-            Next::End => {
-                if self.awaits_end_mark {
-                    (self.on_missing_end_mark)();
-                }
-                self.state = State::Ended;
-            }
+            Next::End if self.awaits_end_mark => return Err(self.truncated()),
+            Next::End => self.state = State::Ended,
             Next::Padding if !fresh => {
                 self.skip_padding()?;
                 self.state = State::Ended;

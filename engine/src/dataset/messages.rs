@@ -12,12 +12,10 @@ fn words_of(advice: Advice) -> &'static str {
         Advice::NameEncoding => "if all inputs have another encoding, name it with Options::encoding",
         Advice::NameUtf16 => "if it is UTF-16, set Options::encoding to utf-16le or utf-16be",
         Advice::NameEncodingOrUseBytes => "name the encoding of the input with Options::encoding, or use bytes",
-        Advice::SeparateByPipes => "if | separates its cells, use read_rows with the format 'csv:|'",
         Advice::NameHeaderRow => "name its row, as in read_rows with the format csv,header=1",
         Advice::SayIfRowIsHeader => {
             "if that row is data, use read_rows with the format csv,header=none, otherwise csv,header=1"
         }
-        Advice::ReadWithoutHeader => "if the files have no header, use read_rows with the format csv,header=none",
         Advice::ChooseQuoting => {
             "use read_rows with the format csv,quote=none if quotes are ordinary characters, or csv,escape=backslash \
          if a backslash escapes them"

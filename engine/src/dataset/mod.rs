@@ -23,6 +23,7 @@ mod by_key;
 mod fields;
 mod merge;
 mod messages;
+mod partitions;
 mod plan;
 mod read;
 mod rows;

@@ -6,14 +6,15 @@ use std::sync::Arc;
 
 use simdutf8::basic::from_utf8;
 
+use super::partitions::{self, CsvPartition};
 use super::plan::{Next, Node, Operation, Out, Planner, Stage};
 use super::types::fail;
 use super::{Dataset, Item, Record, fields};
 use crate::app::{ByteSet, Chunk, Csv, Format};
+use crate::codec::charset::check_utf8;
 use crate::format::records;
 use crate::format::warnings::InputWarning;
 use crate::row::Batch;
-use crate::row::text::not_utf8;
 
 /// The input name for a path in an app: the path itself if it is a valid name, otherwise a name made from its checksum.
 #[doc(hidden)]
@@ -82,9 +83,10 @@ pub fn read_rows<T: Record>(path: impl AsRef<Path>, format: Format) -> Dataset<T
             return;
         }
 
+        let partition = partitions::cells_for::<T>(chunk);
         for record in chunk.records().filter(|record| !record.trim_ascii().is_empty()) {
             out.record = record;
-            out.decoded(serde_json::from_slice(record), |row, out| next(row, out));
+            out.decoded(blaming_encoding(partitions::json_row(record, &partition), record), |row, out| next(row, out));
         }
     })
 }
@@ -124,8 +126,12 @@ pub(super) fn stored<T: Item + ?Sized>(operation: Operation, path: &Path) -> Dat
 }
 
 fn csv_rows<'c, T: Record>(csv: Csv, chunk: &Chunk<'c>, out: &mut Out<'c, '_>, next: &Next<T>) {
-    chunk.check_header(csv);
-    let names = csv.names(chunk.header()).map(csv::ByteRecord::from);
+    if let Err(error) = chunk.check_header(csv) {
+        return chunk.refuse(error);
+    }
+
+    let mut names = csv.names(chunk.header()).map(csv::ByteRecord::from);
+    let partition = CsvPartition::new::<T>(chunk, names.as_mut());
     let mut cells = csv::ByteRecord::new();
     if let Some(names) = &names
         && chunk.begins_input()
@@ -137,7 +143,8 @@ fn csv_rows<'c, T: Record>(csv: Csv, chunk: &Chunk<'c>, out: &mut Out<'c, '_>, n
         out.record = row;
         cells.clear();
         cells.extend(csv.cells(row));
-        out.decoded(csv_row(&cells, names.as_ref()), |row, out| next(row, out));
+        partition.complete(&mut cells);
+        out.decoded(blaming_encoding(csv_row(&cells, names.as_ref()), row), |row, out| next(row, out));
     }
 }
 
@@ -194,6 +201,15 @@ fn csv_row<T: Record>(cells: &csv::ByteRecord, names: Option<&csv::ByteRecord>) 
     })
 }
 
+/// If a record that cannot be parsed is not UTF-8, gives that as the reason.
+#[inline(always)]
+fn blaming_encoding<T>(parsed: Result<T, impl ToString>, record: &[u8]) -> Result<T, String> {
+    parsed.map_err(|error| match check_utf8(record) {
+        Ok(_) => error.to_string(),
+        Err(not_utf8) => not_utf8.to_string(),
+    })
+}
+
 #[inline(always)]
 fn each_line<'c>(chunk: &Chunk<'c>, out: &mut Out<'c, '_>, f: impl Fn(&str, &mut Out<'c, '_>)) {
     // Validating the whole chunk as UTF-8 is several times as fast as validating each line.
@@ -202,9 +218,9 @@ fn each_line<'c>(chunk: &Chunk<'c>, out: &mut Out<'c, '_>, f: impl Fn(&str, &mut
         out.record = line;
         let start = line.as_ptr().addr() - chunk.bytes().as_ptr().addr();
         let validated = text.get(start..start + line.len());
-        match validated.or_else(|| str::from_utf8(line).ok()) {
-            Some(line) => f(line, out),
-            None => out.fail(format_args!("it has {}", not_utf8())),
+        match validated.map_or_else(|| check_utf8(line), Ok) {
+            Ok(line) => f(line, out),
+            Err(error) => out.fail(error),
         }
     }
 }

@@ -40,11 +40,8 @@ advice! {
     NameEncoding => "if all inputs have another encoding, name it with --encoding",
     NameUtf16 => "if it is UTF-16, add --encoding utf-16le or utf-16be",
     NameEncodingOrUseBytes => "name the encoding of the input with --encoding, or use bytes",
-    SeparateByPipes => "if | separates its cells, use --input-format 'csv:|'",
     NameHeaderRow => "name its row, as in --input-format csv,header=1",
     SayIfRowIsHeader => "if that row is data, use --input-format csv,header=none, otherwise csv,header=1",
-    ReadWithoutHeader => "if the files have no header, use --input-format csv,header=none",
-    NameColumnsOnce => "name each column once, or use --input-format csv,header=none",
     ChooseQuoting =>
         "use --input-format csv,quote=none if quotes are ordinary characters, or csv,escape=backslash if a \
          backslash escapes them",

@@ -2,15 +2,18 @@
 
 #![warn(missing_docs)]
 
+use std::sync::OnceLock;
+
 pub use super::Format;
 pub use super::csv::Csv;
-use super::csv::Header;
 pub use super::csv::{Cells, Split, Table};
+use super::csv::{Doubt, FirstHeader, Header, HeaderError};
 pub use super::delimiter::Delimiter;
 use super::separators::Separators;
 use super::warnings::{InputWarning, InputWarnings};
 use super::words::{self, ByteSet, Class};
 pub use super::xml::Marks;
+use crate::codec::charset::check_utf8;
 use crate::mem::isa::Isa;
 use crate::mem::prefetch::{AHEAD, prefetch};
 
@@ -40,11 +43,18 @@ pub struct Chunk<'c> {
     header: &'c [u8],
     /// Offset in the input of the first row after the header.
     rows_offset: u64,
+    doubt: Option<Doubt>,
+    /// The header of the job's first input, if it has several.
+    first_header: Option<&'c FirstHeader>,
+    /// Where an app leaves the reason why it cannot read this input. The job then fails.
+    refusal: Option<&'c OnceLock<HeaderError>>,
     /// Where to collect warnings about the input. `None` for chunks that are only read for sampling.
     warnings: Option<&'c InputWarnings>,
     /// Whether the job writes rows for `--output-format`.
     pub(crate) is_for_rows: bool,
     pub(crate) typed: Option<&'c dyn TypedRows>,
+    /// The end of the input's name, in which folders such as `day=1` add columns to its rows.
+    pub(crate) below_table: &'c str,
 }
 
 impl<'c> Chunk<'c> {
@@ -64,9 +74,13 @@ impl<'c> Chunk<'c> {
             begins_input: true,
             header: &[],
             rows_offset: 0,
+            doubt: None,
+            first_header: None,
+            refusal: None,
             warnings: None,
             is_for_rows: false,
             typed: None,
+            below_table: "",
         }
     }
 
@@ -78,10 +92,27 @@ impl<'c> Chunk<'c> {
     }
 
     /// Detects the separator and the header of a CSV input from its first bytes, `start`, and stores them in the chunk.
-    pub(crate) fn of_table(self, csv: Csv, start: &'c [u8]) -> Self {
-        let Header { csv, row } = csv.header(start);
+    /// An input that plainly begins with rows of the first input's table gets that input's header.
+    pub(crate) fn of_table(self, csv: Csv, start: &'c [u8], first_header: Option<&'c FirstHeader>) -> Self {
+        let Header { csv, row, mut doubt } = csv.header(start);
+        let header = &start[row.clone()];
+        if let Some(first) = first_header
+            && csv.guesses_header()
+            && first.is_unrelated_to(csv, header)
+        {
+            if doubt == Some(Doubt::Values) && first.has_dialect_of(csv) {
+                return Self {
+                    format: Format::Csv(first.csv),
+                    rows_offset: row.start as u64,
+                    header: &first.row,
+                    ..self
+                };
+            }
+            doubt.get_or_insert(Doubt::Unrelated);
+        }
+
         let rows_offset = if csv.has_names() { row.end } else { row.start } as u64;
-        Self { format: Format::Csv(csv), rows_offset, header: &start[row], ..self }
+        Self { format: Format::Csv(csv), rows_offset, header, doubt, first_header, ..self }
     }
 
     /// The header row of a CSV input, with its line end. The header also appears as a record in the input's first
@@ -112,36 +143,52 @@ impl<'c> Chunk<'c> {
         self.offset_of(record) >= self.rows_offset
     }
 
-    /// Raises warnings if the row that was detected as the header of a CSV input may not be the real header.
-    pub(crate) fn check_header(&self, csv: Csv) {
-        let Some(warnings) = self.warnings else { return };
-        if !self.begins_input {
+    /// Checks the header of a CSV input whose cells are found by their names.
+    pub(crate) fn check_header(&self, csv: Csv) -> Result<(), HeaderError> {
+        if let Some(doubt) = self.doubt {
+            return Err(HeaderError::of_doubt(doubt, self.header, self.first_header));
+        }
+        if csv.has_names() {
+            check_utf8(self.header).map_err(HeaderError::NotUtf8)?;
+        }
+        self.note_titles(csv);
+        Ok(())
+    }
+
+    /// Checks the header of a CSV input whose cells are found by their positions. The user has said that it has one.
+    pub(crate) fn check_positions(&self) -> Result<(), HeaderError> {
+        let Format::Csv(csv) = self.format else { return Ok(()) };
+        if self.doubt == Some(Doubt::Title) {
+            return Err(HeaderError::of_doubt(Doubt::Title, self.header, self.first_header));
+        }
+        if let Some(first) = self.first_header {
+            first.check_positions(csv, self.header, !self.is_for_rows)?;
+        }
+        self.note_titles(csv);
+        Ok(())
+    }
+
+    fn note_titles(&self, csv: Csv) {
+        if !self.begins_input || !csv.guesses_header() {
             return;
         }
 
-        let row = self.part(self.rows()).records().next().unwrap_or_default();
         let is_above_header = |row: &[u8]| !self.follows_header(row) && !self.is_header(row);
         let top_row = self.records().find(|row| !row.starts_with(b"sep="));
-        let has_titles = top_row.is_some_and(|row| is_above_header(row) && !csv.is_blank(row));
-        if has_titles && csv.guesses_header() {
-            warnings.raise_with_detail(InputWarning::Titles, self.input, self.header);
-        }
-        if let Some(warning) = csv.warning(self.header, row) {
-            warnings.raise_with_detail(warning, self.input, self.header);
-        }
-
-        if csv.has_names() && !self.header.is_empty() {
-            warnings.add_header(self.input, csv.trimmed_cells(self.header).join(&b','));
+        if top_row.is_some_and(|row| is_above_header(row) && !csv.is_blank(row)) {
+            self.raise_with_detail(InputWarning::Titles, self.header);
         }
     }
 
-    /// Warns if the inputs use different separators. This matters for apps that copy rows to the output unchanged.
-    pub(crate) fn check_separator(&self, csv: Csv) {
-        if self.begins_input
-            && let Some(warnings) = self.warnings
-            && let Some(separator) = csv.separator()
-        {
-            warnings.add_separator(self.input, separator);
+    /// Sets where [`Chunk::refuse`] leaves its reason.
+    pub(crate) fn refusing_to(self, refusal: &'c OnceLock<HeaderError>) -> Self {
+        Self { refusal: Some(refusal), ..self }
+    }
+
+    /// Fails the job once the app has returned. Unlike a bad record, this cannot be skipped.
+    pub(crate) fn refuse(&self, error: HeaderError) {
+        if let Some(refusal) = self.refusal {
+            refusal.get_or_init(|| error);
         }
     }
 
@@ -201,7 +248,7 @@ impl<'c> Chunk<'c> {
         self.name
     }
 
-    /// Calls `f` with each maximal run of ASCII letters and digits within a record.
+    /// Calls `f` with each word of the records: a maximal run of letters and digits of any script, with their marks.
     #[inline(always)]
     pub fn words(&self, f: impl FnMut(&'c [u8])) {
         self.runs(Class::Words, f);

@@ -8,19 +8,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
 use std::ops::Range;
 use std::path::Path;
-use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use super::expansion::Expansion;
 use super::load::stream::Cutter;
 use super::load::{Content, Loaded, Visit};
-use crate::codec::charset::{Encoding, Recoded};
+use crate::codec::charset::{Encoding, Recoded, has_wide_characters};
 use crate::codec::window::Windows;
 use crate::codec::{Compression, Decoder, Foreign, HEAD, PARQUET, XZ, detect, may_have_magic_number, media, xz};
 use crate::error::Advice;
 use crate::error::Error;
 use crate::format::chunk::{Chunk, Format};
-use crate::format::csv::BadQuote;
+use crate::format::csv::{BadQuote, FirstHeader, SEARCH_BYTES};
 use crate::format::json::{self, Relined};
 use crate::format::warnings::{InputWarning, InputWarnings};
 use crate::mem::isa::Isa;
@@ -30,14 +29,8 @@ use crate::scratch::{Folder, Scratch};
 use crate::sync::lock;
 use crate::value::Stable;
 
-/// Number of bytes at the start of each chunk that are checked to be UTF-8. Checking whole chunks would slow down fast
-/// apps.
-const CHECKED_PER_CHUNK: usize = 8 << 10;
-/// Number of bytes that a job or task checks in addition to `CHECKED_PER_CHUNK` per chunk, so that small inputs are
-/// checked completely.
-const EXTRA_CHECKED: usize = 4 << 20;
-/// Sentinel for "no input".
-const NO_INPUT: u32 = u32::MAX;
+/// Number of bytes at the start of an input in which its first line end is looked for.
+const FIRST_LINE_BYTES: usize = 8 << 10;
 
 pub(crate) type Stream<'s> = Box<dyn Read + Send + 's>;
 
@@ -48,7 +41,7 @@ pub(crate) struct ReadOptions {
     /// Nominal size of a chunk in bytes, at least 1.
     pub(crate) chunk: usize,
     pub(crate) isa: Isa,
-    /// Encoding of text without a byte order mark. If unset, UTF-8, or UTF-16 if it is detected.
+    /// Encoding of text without a byte order mark. If unset, UTF-8.
     encoding: Option<Encoding>,
     /// Whether records are raw bytes, not text. Raw input is decompressed only if its file extension names a codec, and
     /// converted to UTF-8 only if the user sets an encoding.
@@ -66,7 +59,7 @@ pub(crate) struct ReadOptions {
     pub(crate) defaults: Option<Batch>,
     /// Whether the rows of Parquet files are passed on as batches, not as lines.
     pub(crate) takes_batches: bool,
-    /// [`Options::named`]; `None` if folders add no columns to Parquet files.
+    /// [`Options::named`]; `None` if folders add no columns to rows.
     pub(crate) input_specs: Option<Arc<[String]>>,
     /// The partition columns, from folder names, whose values are text instead of numbers.
     pub(super) text_partitions: OnceLock<BTreeSet<String>>,
@@ -78,10 +71,8 @@ pub(crate) struct ReadOptions {
     pub(super) memory: u64,
     pub(super) scratch: Option<Arc<dyn Scratch>>,
     pub(super) warnings: Arc<InputWarnings>,
-    /// Remaining bytes of the [`EXTRA_CHECKED`] budget.
-    check_budget: Arc<AtomicUsize>,
-    /// Number of the first input that contains bytes which are invalid in its encoding, or `NO_INPUT`.
-    malformed: Arc<AtomicU32>,
+    /// The header with which those of the other CSV inputs are compared.
+    first_header: Option<FirstHeader>,
     /// Byte counts of each stream that was opened for user code, by input. Opening an input again restarts them.
     expansions: Arc<Mutex<BTreeMap<u32, Expansion>>>,
 }
@@ -116,8 +107,7 @@ impl ReadOptions {
             memory: options.memory,
             scratch: Some(Arc::new(Folder::new(&options.scratch))),
             warnings: Arc::default(),
-            check_budget: Arc::new(AtomicUsize::new(EXTRA_CHECKED)),
-            malformed: Arc::new(AtomicU32::new(NO_INPUT)),
+            first_header: None,
             expansions: Arc::default(),
         }
     }
@@ -148,21 +138,21 @@ impl ReadOptions {
         Compression::of(Path::new(name)).is_some() || name.ends_with(".xz")
     }
 
-    /// Whether an input that begins with `head` must be read from its start, because it is compressed, or must be
-    /// converted to UTF-8 or to JSON Lines. Other inputs can be read from any offset.
+    /// Whether an input that begins with `head` must be read from its start, because it is compressed, is XML, or must
+    /// be converted to UTF-8 or to JSON Lines. Other inputs can be read from any offset.
     ///
     /// # Errors
-    /// Fails for known but unsupported formats.
+    /// Fails for known but unsupported formats, and for UTF-16 without a byte order mark.
     pub(crate) fn is_stream(&self, name: &str, head: &[u8]) -> Result<bool, Error> {
         if self.is_parquet(name, head) {
             return Ok(false);
         }
         let is_compressed = self.codec(name, head)?.is_some();
-        if is_compressed {
+        if is_compressed || self.format.is_sequential() {
             return Ok(true);
         }
 
-        let needs_conversion = self.encoding(head).is_some() || self.needs_lines(name, head);
+        let needs_conversion = self.encoding(name, head)?.is_some() || self.needs_lines(name, head);
         Ok(needs_conversion)
     }
 
@@ -193,19 +183,40 @@ impl ReadOptions {
     }
 
     /// The encoding to convert from; `None` for UTF-8 and raw bytes.
-    fn encoding(&self, head: &[u8]) -> Option<Encoding> {
+    fn encoding(&self, name: &str, head: &[u8]) -> Result<Option<Encoding>, Error> {
         if self.binary && self.encoding.is_none() {
-            return None;
+            return Ok(None);
         }
-        let head = &head[..head.len().min(HEAD)];
-        // Do not guess for `Format::Nul`: one-character records that are separated by NULs would look like UTF-16.
-        let may_guess = !self.accepts_any_format() && self.format != Format::Nul;
 
-        let mut encoding = Encoding::from_byte_order_mark(head).or(self.encoding);
-        if encoding.is_none() && may_guess {
-            encoding = Encoding::guessed(head);
+        let encoding = Encoding::from_byte_order_mark(head).or(self.encoding);
+        // Records of one character that end in NUL look like UTF-16.
+        let may_have_nuls = self.accepts_any_format() || self.format == Format::Nul;
+        if encoding.is_none() && !may_have_nuls && has_wide_characters(head) {
+            let message = format!("it has NUL bytes between its characters; {}", Advice::NameUtf16);
+            let source = io::Error::new(io::ErrorKind::InvalidData, message);
+            return Err(Error::Read { name: name.into(), offset: 0, source });
         }
-        encoding.filter(|encoding| !encoding.is_utf8())
+        Ok(encoding.filter(|encoding| !encoding.is_utf8()))
+    }
+
+    /// Whether the inputs are CSV with headers, which must be compared with that of the first input.
+    pub(crate) fn compares_headers(&self) -> bool {
+        matches!(self.format, Format::Csv(csv) if csv.has_names())
+    }
+
+    /// Reads the header of the job's first input from the start of its stored bytes. Errors are ignored, because they
+    /// occur again when that input is loaded.
+    pub(crate) fn read_first_header(&mut self, named: Named<'_>, raw: Stream<'_>) {
+        let Format::Csv(csv) = self.format else { return };
+        let Ok(text) = self.decode(named, raw) else { return };
+
+        let mut start = Vec::new();
+        drop(text.take(SEARCH_BYTES as u64).read_to_end(&mut start));
+        let has_whole_header = start.len() < SEARCH_BYTES || csv.has_header(&start);
+        if has_whole_header {
+            let (_, name) = named;
+            self.first_header = FirstHeader::new(name, csv, &start);
+        }
     }
 
     /// Opens an input as a stream of decompressed bytes, converted to UTF-8 if it is text.
@@ -243,9 +254,7 @@ impl ReadOptions {
             raw = match packing {
                 Packing::Xz => Box::new(xz::Decoder::new(packed, windows).map_err(failed)?),
                 Packing::Codec(kind) => {
-                    let warnings = self.warnings.clone();
-                    let unmarked_end = Box::new(move || warnings.raise(InputWarning::UnendedBgzip, input));
-                    let decoder = Decoder::with_window_budget(kind, packed, name.into(), windows, unmarked_end);
+                    let decoder = Decoder::with_window_budget(kind, packed, name.into(), windows);
                     Box::new(decoder.map_err(failed)?)
                 }
             };
@@ -254,9 +263,9 @@ impl ReadOptions {
             self.check_unpacked(packing, name, &head)?;
         }
 
-        if let Some(encoding) = self.encoding(&head) {
+        if let Some(encoding) = self.encoding(name, &head)? {
             let encoded = rejoin(head, raw);
-            raw = Box::new(Recoded::new(encoding, encoded, input, self.malformed.clone()));
+            raw = Box::new(Recoded::new(encoding, encoded));
             head = if self.format == Format::Json { first_bytes(&mut raw).map_err(failed)? } else { Vec::new() };
         }
 
@@ -311,6 +320,7 @@ impl ReadOptions {
         let (input, name) = named;
         let mut chunk = Chunk::new_with(bytes, self.format, input, name, self.isa).reporting_to(&self.warnings);
         chunk.is_for_rows = self.rows.writes;
+        chunk.below_table = self.below_table(name);
         chunk
     }
 
@@ -380,90 +390,67 @@ impl ReadOptions {
         visit: &mut Visit<'_>,
     ) -> Result<(), Error> {
         let is_whole_input = bytes.len() == start.len();
-        let mut chunk = self.chunk(named, bytes).at(offset);
-        self.check_start(&chunk);
-        self.check_encoding(&chunk);
+        let refusal = OnceLock::new();
+        let mut chunk = self.chunk(named, bytes).at(offset).refusing_to(&refusal);
+        self.check_start(&chunk)?;
         self.check_line_end(&chunk);
         match self.format {
             Format::Csv(csv) => {
-                chunk = chunk.of_table(csv, start);
+                chunk = chunk.of_table(csv, start, self.first_header.as_ref());
                 check_quotes(&chunk)?;
             }
-            Format::Marked(marks) if marks.is_unended(bytes) => chunk.raise(InputWarning::UnendedRecord),
-            Format::Marked(marks) if marks.is_enclosed(bytes) => chunk.raise(InputWarning::EnclosedElement),
-            // A chunk ends where a record begins, so an input without records is one chunk.
-            Format::Marked(marks) if is_whole_input && !marks.begins_in(bytes) => {
-                chunk.raise(InputWarning::NoRecord);
+            Format::Marked(marks) => {
+                let end = offset + bytes.len() as u64;
+                let name = chunk.input_name();
+                marks.check_end(bytes).map_err(|source| Error::Read { name: name.into(), offset: end, source })?;
+
+                // A chunk ends where a record begins, so an input without records is one chunk.
+                if is_whole_input && !marks.begins_in(bytes) {
+                    chunk.raise(InputWarning::NoRecord);
+                }
             }
             _ => {}
         }
-        visit(&Loaded { chunk, stable, content: Content::Records })
+
+        let visited = visit(&Loaded { chunk, stable, content: Content::Records });
+        let (_, name) = named;
+        match refusal.into_inner() {
+            Some(error) => Err(error.of_input(name)),
+            None => visited,
+        }
     }
 
-    /// Warns if an input is an image or another media file, or if the user has selected columns but the input is not
-    /// Parquet.
-    fn check_start(&self, chunk: &Chunk<'_>) {
+    /// Warns if an input is an image or another media file. Fails if a built-in app should read some columns of an
+    /// input that is not Parquet, because it would take whole records for their values.
+    fn check_start(&self, chunk: &Chunk<'_>) -> Result<(), Error> {
         if !chunk.begins_input() || self.accepts_any_format() {
-            return;
+            return Ok(());
         }
         if let Some(format) = media(chunk.bytes()) {
             self.warnings.raise_with_detail(InputWarning::Media, chunk.input(), format.as_bytes());
         }
-        if !self.rows.columns.is_empty() {
-            chunk.raise(InputWarning::NotParquet);
+        if self.rows.columns.is_empty() {
+            return Ok(());
         }
+
+        if !self.is_for_code {
+            let name = chunk.input_name();
+            return Err(Error::Usage(format!("{name} is not a Parquet file, so --columns cannot choose its columns")));
+        }
+        chunk.raise(InputWarning::NotParquet);
+        Ok(())
     }
 
-    /// Warns if a chunk is not UTF-8. Checks only its start once the budget of [`EXTRA_CHECKED`] is used up.
-    fn check_encoding(&self, chunk: &Chunk<'_>) {
-        if self.binary || !chunk.may_raise(InputWarning::NotUtf8) {
-            return;
-        }
-
-        let bytes = chunk.bytes();
-        // The load and the store are separate steps, but a race only makes threads check a few more bytes.
-        let budget = self.check_budget.load(Ordering::Relaxed);
-        if budget > 0 {
-            self.check_budget.store(budget.saturating_sub(bytes.len()), Ordering::Relaxed);
-        }
-
-        let start = &bytes[..bytes.len().min(CHECKED_PER_CHUNK + budget)];
-        if start.is_ascii() {
-            return;
-        }
-
-        let Err(error) = std::str::from_utf8(start) else { return };
-        let is_incomplete = error.error_len().is_none();
-        let stopped_early = start.len() < bytes.len();
-        // An incomplete last character is fine if the check stopped in the middle of the chunk, but is invalid at the
-        // end of the chunk.
-        if is_incomplete && stopped_early {
-            return;
-        }
-        chunk.raise(InputWarning::NotUtf8);
-    }
-
-    /// Checks the first line end of an input for signs of UTF-16, and of lines that end with CR alone.
+    /// Checks the first line end of an input for signs of lines that end with CR alone.
     fn check_line_end(&self, chunk: &Chunk<'_>) {
-        let is_text = self.format.is_lines() || matches!(self.format, Format::Csv(_));
-        if !is_text || !chunk.begins_input() {
+        let only_lf_ends_lines = self.format.is_lines() && !self.is_for_code;
+        if !only_lf_ends_lines || !chunk.begins_input() {
             return;
         }
 
         let bytes = chunk.bytes();
-        let start = &bytes[..bytes.len().min(CHECKED_PER_CHUNK)];
-        let first_lf = memchr::memchr(b'\n', start);
-        let is_beside_nul = |lf: usize| start[..lf].ends_with(b"\0") || start[lf + 1..].starts_with(b"\0");
-        if first_lf.is_some_and(is_beside_nul) {
-            return chunk.raise(InputWarning::UnmarkedUtf16);
-        }
-
-        let only_lf_ends_lines = self.format.is_lines() && !self.is_for_code;
-        if !only_lf_ends_lines {
-            return;
-        }
-
-        let is_one_line = first_lf.is_none_or(|lf| lf + 1 == bytes.len());
+        let start = &bytes[..bytes.len().min(FIRST_LINE_BYTES)];
+        let is_one_line = memchr::memchr(b'\n', start).is_none_or(|lf| lf + 1 == bytes.len());
         if is_one_line && start.trim_ascii_end().contains(&b'\r') {
             chunk.raise(InputWarning::LoneCr);
         }
@@ -471,12 +458,7 @@ impl ReadOptions {
 
     /// Notes for the user about the text that was read. `names` are the names of all inputs.
     pub(crate) fn notes(&self, names: &[String]) -> Vec<String> {
-        let malformed_input = self.malformed.load(Ordering::Relaxed);
-        let mut notes = self.warnings.notes(names);
-        if let Some(name) = names.get(malformed_input as usize) {
-            notes.push(format!("{name} has bytes that its encoding does not define; U+FFFD replaces them"));
-        }
-        notes
+        self.warnings.notes(names)
     }
 }
 

@@ -19,11 +19,8 @@ WORDS = {
     "name_encoding": "if all inputs have another encoding, name it with encoding=...",
     "name_utf16": 'if it is UTF-16, pass encoding="utf-16le" or "utf-16be"',
     "name_encoding_or_use_bytes": "name the encoding of the input with encoding=..., or use bytes",
-    "separate_by_pipes": 'if | separates its cells, pass separator="|"',
     "name_header_row": 'name its row, as in options="header=1"',
     "say_if_row_is_header": 'if that row is data, pass options="header=none", otherwise "header=1"',
-    "read_without_header": 'if the files have no header, pass options="header=none"',
-    "name_columns_once": 'name each column once, or pass options="header=none"',
     "choose_quoting": (
         'use options="quote=none" if quotes are ordinary characters, or '
         'options="escape=backslash" if a backslash escapes them (for run: '

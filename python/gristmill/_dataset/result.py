@@ -167,7 +167,11 @@ def written(folder: Path, output_format: object, is_partitioned: bool = False) -
     """Returns a Dataset that reads a job's output."""
     from gristmill._dataset.dataset import files
 
-    readers = {"jsonl": ("json", "json"), "csv": ("csv", "csv:,"), "parquet": ("parquet", None)}
+    readers = {
+        "jsonl": ("json", "json"),
+        "csv": ("csv", "csv:,,header=1"),
+        "parquet": ("parquet", None),
+    }
     kind, format_ = readers.get(str(output_format), ("text", "lines"))
     folder_with_slash = os.path.join(os.fsdecode(folder), "")
     return files(kind, folder_with_slash, format_, is_output=not is_partitioned)

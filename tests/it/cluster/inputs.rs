@@ -35,13 +35,13 @@ fn texts() -> Vec<Case> {
     vec![
         case("sort", gzip(&utf16(&windows)), "barley\nrye\nrye and caf\u{e9}\n", ""),
         case("wordcount --unicode --encoding latin-1", latin1(TEXT), counts, ""),
-        case(count, latin1(&format!("{}\u{e9}", "\n".repeat(100_000))), "", "is not UTF-8"),
-        case("wordcount", utf16("\u{416}\u{416} \u{416}\n"), "", "if it is UTF-16"),
+        (count, latin1(&format!("{}\u{e9}", "\n".repeat(100_000))), None, "is not UTF-8"),
+        ("wordcount", utf16("\u{416}\u{416} \u{416}\n"), None, "if it is UTF-16"),
         case("sort", "b\ra\r", "b\ra\r\n", "CR alone"),
-        case("wordcount --input-format xml:a", "<w><A>b</A></w>", "", "has no element"),
-        case("wordcount --input-format xml:a", gzip(b"<w><x:a>b</x:a></w>"), "", "has no element"),
-        case("sort --input-format xml:a", "<w><a>1</a><a>2", "<a>1</a>\n", "an element without an end"),
-        case("sort --input-format xml:a", "<!-- <a/> --><a>1</a>", "<a/>\n<a>1</a>\n", "within a comment"),
+        case("wordcount --input-format xml:a", "<w><b>c</b></w>", "", "has no element"),
+        ("wordcount --input-format xml:a", gzip(b"<w><x:a>b</x:a></w>"), None, "use the format xml:x:a"),
+        ("sort --input-format xml:a", b"<w><a>1</a><a>2".to_vec(), None, "it is truncated"),
+        case("sort --input-format xml:a", "<!-- <a/> --><a>1</a>", "<a>1</a>\n", ""),
         ("wordcount", b"PK\x03\x04".to_vec(), None, "a zip archive"),
     ]
 }
@@ -56,7 +56,8 @@ fn tables() -> Vec<Case> {
         case(SORT, titled, &separated(SORTED, ";"), "rows above its header"),
         case(SORT, format!("sep=|\r\n{}", separated(TABLE, "|")), &separated(SORTED, "|"), ""),
         case(SORT, "a, b\rx, \"10\"\r\"y,z\", 9\r", "a, b\n\"y,z\", 9\nx, \"10\"\n", ""),
-        case(SORT, "a|b\nx|2\n", "a|b\nx|2\n", "table of one column"),
+        case(SORT, "a|b\nx|2\ny|1\n", "a|b\ny|1\nx|2\n", ""),
+        (SORT, b"tags\nred;green\nblue;pink\n".to_vec(), None, "may be the header or a title"),
         case(SORT, "n;sum\nb;9,75\nc;9,5\n", "n;sum\nb;9,75\nc;9,5\n", "add --decimal-mark"),
         case("sort --input-format csv --header --field 2:n --decimal-mark ,", german.0, german.1, ""),
         case("sort --input-format csv --field 1:n --decimal-mark .", english.0, english.1, ""),
@@ -78,7 +79,7 @@ fn rows() -> Vec<Case> {
     let sums = "\"Al\"\t-3\nRoy, Zo\u{eb}\t100\ntwo lines\t9.5\n";
     vec![
         case(job, utf16(&format!("\u{feff}sep=|\r\n{}", separated(TABLE, "|"))), sums, ""),
-        case(job, "name,sum,sum\na,1,2\n", "a\t2\n", "repeated names"),
+        case(job, "name,sum,sum\na,1,2\n", "a\t1\n", ""),
         case("python job.py --input-format json", "\u{feff}{\"name\": \"a\", \"sum\": 1}\r\r", "a\t1\n", ""),
     ]
 }
@@ -115,7 +116,7 @@ fn files_are_read_alike_by_run_and_submit() {
         assert_eq!(run, submit, "{job} {input}");
     }
     // A glob selects the files below the folders that it matches.
-    for name in ["2026-01/a", "2026-02/b/c", "2026-02/_hidden", "2026-03", "2025-12/a"] {
+    for name in ["2026-01/a", "2026-02/b/c", "2026-02/_temporary/a", "2026-03", "2025-12/a"] {
         folder.file(&format!("store/logs/{name}"), "rye\n");
     }
     for (n, glob) in ["logs/2026-*", "logs/2026-*/"].into_iter().enumerate() {

@@ -1,5 +1,6 @@
 //! Rust Datasets over user-defined types. `table` checks results; this file tests the cases that are rejected.
 
+mod sums;
 mod table;
 
 use std::cmp::Ordering;
@@ -98,9 +99,11 @@ fn messages_name_settings_and_no_flags() {
     let (folder, notes) = (Folder::new(), Arc::<Notes>::default());
     fails(read_text(folder.file("latin", b"caf\xe9\n")).count(), "Options::encoding");
     let settings = Settings { observer: notes.clone(), ..Settings::default() };
-    let rows = read_csv::<(u8, u8)>(folder.file("numbers", "1,2\n3,4\n")).with(settings);
+    fails(read_csv::<(String, u8)>(folder.file("cities", b"city,n\nK\xf6ln,1\n")).count(), "Options::encoding");
+    fails(read_csv::<(u8, u8)>(folder.file("numbers", "1,2\n3,4\n")).count(), "with the format csv,header=none");
+    let rows = read_csv::<(u8, u8)>(folder.file("titled", "Sales\n\na,b\n1,2\n")).with(settings);
     rows.write(folder.path().join("out")).unwrap();
-    assert!(notes.0.lock().unwrap()[0].contains("read_rows with the format csv,header=none"));
+    assert!(notes.0.lock().unwrap()[0].contains("read_rows with the format csv,header=1"));
     fails(rows.write(folder.path().join("out")), "`overwrite`");
 }
 

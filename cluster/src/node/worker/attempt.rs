@@ -31,6 +31,7 @@ use crate::node::{clock, objects, side_files, spec, spool};
 use crate::store::{self, Name, Store as _};
 use gristmill_engine::error::Error;
 use gristmill_engine::exec::Exec;
+use gristmill_engine::format::chunk::Format;
 use gristmill_engine::job::{Context, Job, MIN_MEMORY, Options};
 use gristmill_engine::output::commit::BAD_RECORDS;
 use gristmill_engine::output::side_files::SideFile;
@@ -329,7 +330,10 @@ impl<E: Env> Inner<E> {
             |r: &wire::PlannedRange| Range { object: r.object, start: r.start, end: r.start.saturating_add(r.length) };
         let ranges: Vec<Range> = planned.iter().map(range).collect();
 
-        let object_numbers = ranges.iter().map(|range| range.object);
+        // Each task compares its headers of CSV with that of the job's first input.
+        let is_csv = matches!(options.format, Some(Format::Csv(_)));
+        let first_input = if is_csv { (0..).zip(plan.listing.iter()).find(|(_, object)| object.len > 0) } else { None };
+        let object_numbers = ranges.iter().map(|range| range.object).chain(first_input.map(|(number, _)| number));
         let inputs = Inputs::new(&self.env, &plan.file, object_numbers).map_err(store_failure)?;
         inputs.check_files(&self.env).await.map_err(store_failure)?;
         inputs.want_whole::<E>(&self.inputs, &ranges);

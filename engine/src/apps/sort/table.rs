@@ -23,11 +23,10 @@ impl SortBy {
         let mut number = Vec::new();
         let mut missing = 0;
         let mut check_numbers = chunk.may_raise(InputWarning::OddNumbers);
-        if self.header {
-            chunk.check_header(columns);
-        }
-        if self.header && !chunk.is_for_rows {
-            chunk.check_separator(columns);
+        if self.header
+            && let Err(error) = chunk.check_positions()
+        {
+            return chunk.refuse(error);
         }
 
         let names = if self.header && chunk.is_for_rows {
@@ -68,6 +67,10 @@ impl SortBy {
             match &names {
                 None => out.emit(&sort_key, row),
                 Some(_) if columns.is_blank(row) => {}
+                Some(names) if is_shifted(names, columns.cells(row)) => {
+                    let cells = columns.cells(row).count();
+                    out.bad_record(row, format_args!("it has {cells} cells, but the header has {}", names.len()));
+                }
                 Some(names) => {
                     let named_row = encode(names, columns.cells(row), &mut encoded);
                     out.emit(&sort_key, named_row);
@@ -141,12 +144,16 @@ impl SortBy {
     }
 }
 
+/// Whether a row has values beyond its header. A chunk that is read for sampling has no header.
+fn is_shifted(names: &[Vec<u8>], cells: Cells<'_>) -> bool {
+    names.iter().any(|name| !name.is_empty()) && cells.skip(names.len()).any(|cell| !cell.is_empty())
+}
+
 /// Encodes a row as a struct of named cells, which [`Output::record`](crate::app::Output::record) expects with
-/// `--output-format`. A cell whose name is missing, empty or a duplicate is named by its column number.
+/// `--output-format`. A cell whose name is missing or empty is named by its column number.
 fn encode<'b>(names: &[Vec<u8>], cells: Cells<'_>, buffer: &'b mut Vec<u8>) -> &'b [u8] {
-    let is_repeated = |n: usize| names[..n].contains(&names[n]);
     let name = |n: usize| match names.get(n) {
-        Some(name) if !name.is_empty() && !is_repeated(n) => Cow::from(name),
+        Some(name) if !name.is_empty() => Cow::from(name),
         _ => format!("column{}", n + 1).into_bytes().into(),
     };
     let fields = cells.enumerate().map(|(n, cell)| (name(n), Value::Text(cell))).collect();

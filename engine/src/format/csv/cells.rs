@@ -1,8 +1,10 @@
 //! Splits CSV rows into cells, and removes their quotes. All apps and Python functions use this parser.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use super::header::without_end;
+use super::written::without_apostrophe;
 use super::{Csv, ONE_COLUMN, Split};
 
 /// Iterator over the cells of a row.
@@ -15,7 +17,7 @@ pub struct Cells<'r> {
 impl<'r> Cells<'r> {
     /// The next cell, still quoted and escaped, but without the spaces that follow a separator. Also returns the length
     /// of the quoted section at the start of the cell, or 0 if it has none.
-    fn next_raw(&mut self) -> Option<(&'r [u8], usize)> {
+    pub(super) fn next_raw(&mut self) -> Option<(&'r [u8], usize)> {
         let csv = self.csv;
         let rest = self.rest?;
         let spaces = rest.iter().take_while(|byte| csv.is_padding(**byte)).count();
@@ -100,6 +102,7 @@ impl Csv {
         let (section, after) = cell.split_at(quoted);
         let [quote, inner @ ..] = section else { return cell.into() };
         let inner = inner.strip_suffix(&[*quote]).unwrap_or(inner);
+        let inner = if self.has_apostrophes { without_apostrophe(inner) } else { inner };
         let escape = if self.backslash { b'\\' } else { *quote };
         if after.is_empty() && memchr::memchr2(*quote, escape, inner).is_none() {
             return inner.into();
@@ -131,8 +134,9 @@ impl Table {
     /// Creates the table from the first record that a task's mapper receives. That record consists of the separator
     /// byte, followed by the header row.
     pub fn new(csv: Csv, record: &[u8]) -> Self {
-        let header = without_end(record.get(1..).unwrap_or_default());
-        let csv = Csv { separator: record.first().copied(), ..csv }.spaced_as(header);
+        let header = record.get(1..).unwrap_or_default();
+        let csv = Csv { separator: record.first().copied(), ..csv }.spaced_as(without_end(header));
+        let csv = csv.with_apostrophes_of(header);
         Self { csv, names: csv.names(header) }
     }
 
@@ -161,7 +165,7 @@ impl Table {
 }
 
 impl Csv {
-    /// The column names in a header, trimmed of whitespace. `None` if the dialect has no header.
+    /// The column names in a header, trimmed of whitespace, and all distinct. `None` if the dialect has no header.
     pub(crate) fn names(self, header: &[u8]) -> Option<Vec<Vec<u8>>> {
         let trimmed = |name: Cow<'_, [u8]>| match str::from_utf8(&name) {
             Ok(text) => text.trim().into(),
@@ -171,7 +175,7 @@ impl Csv {
             return None;
         }
         let cells = self.cells(without_end(header));
-        Some(cells.map(trimmed).collect())
+        Some(distinct_names(cells.map(trimmed).collect()))
     }
 
     /// Whether a row has only white space, or only separators, which is how spreadsheets write empty rows. A row with a
@@ -180,6 +184,31 @@ impl Csv {
         let is_filler = |byte: &u8| Some(*byte) == self.separator || self.is_padding(*byte);
         row.trim_ascii().is_empty() || row.iter().all(is_filler)
     }
+}
+
+/// Renames each repetition of a name: a second `id` becomes `id_1`, as in DuckDB. A column whose empty name repeats is
+/// named by its number, as in `column3`.
+fn distinct_names(mut names: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
+    // For each name of the header, the last suffix that was tried. `None` until its first column is reached.
+    let mut suffixes: BTreeMap<_, Option<usize>> = names.iter().map(|name| (name.clone(), None)).collect();
+    for (position, name) in names.iter_mut().enumerate() {
+        let Some(mut suffix) = suffixes.get(name).copied().flatten() else {
+            suffixes.insert(name.clone(), Some(0));
+            continue;
+        };
+
+        let stem = if name.is_empty() { format!("column{}", position + 1).into_bytes() } else { name.clone() };
+        let mut renamed = stem.clone();
+        while suffixes.contains_key(&renamed) {
+            suffix += 1;
+            renamed = [&stem, format!("_{suffix}").as_bytes()].concat();
+        }
+
+        suffixes.insert(name.clone(), Some(suffix));
+        suffixes.insert(renamed.clone(), Some(0));
+        *name = renamed;
+    }
+    names
 }
 
 #[cfg(test)]

@@ -19,6 +19,8 @@ pub struct Csv {
     /// Whether each separator is followed by spaces, as in `a, b`. Detected from the header. The spaces are not part of
     /// the cells.
     pub(super) spaced: bool,
+    /// Whether an apostrophe before a formula is not part of its cell. Detected from the header, as `written` explains.
+    pub(super) has_apostrophes: bool,
     pub(super) header: HeaderRow,
 }
 
@@ -33,7 +35,14 @@ pub(super) enum HeaderRow {
 
 impl Default for Csv {
     fn default() -> Self {
-        Self { separator: None, quote: Some(b'"'), backslash: false, spaced: false, header: HeaderRow::Guessed }
+        Self {
+            separator: None,
+            quote: Some(b'"'),
+            backslash: false,
+            spaced: false,
+            has_apostrophes: false,
+            header: HeaderRow::Guessed,
+        }
     }
 }
 
@@ -53,7 +62,7 @@ impl Csv {
         }
     }
 
-    /// The separator. If `None`, a comma, a semicolon or a TAB is detected from each file's header.
+    /// The separator. If `None`, a comma, a semicolon, a TAB or `|` is detected from each file's header.
     pub fn separator(self) -> Option<u8> {
         self.separator
     }

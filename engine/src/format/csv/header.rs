@@ -4,20 +4,31 @@ use std::ops::Range;
 
 use super::dialect::HeaderRow;
 use super::{BYTE_ORDER_MARK, Csv, ONE_COLUMN, SEPARATORS};
-use crate::format::warnings::InputWarning;
 
 /// A guessed header must begin within this many bytes of the file's start.
-const SEARCH_BYTES: usize = 64 << 10;
-/// Maximum number of rows that are searched for the header. In a table with one column no row qualifies, so the search
-/// needs a limit.
-const FIRST_ROWS: usize = 50;
+pub(crate) const SEARCH_BYTES: usize = 64 << 10;
+/// Number of rows that must mostly agree with their header for `|` to be the separator.
+const PIPE_ROWS: usize = 50;
 
 /// The header of a file.
+#[derive(Clone)]
 pub(crate) struct Header {
     /// The file's dialect.
     pub(crate) csv: Csv,
     /// The header row with its line end, or the first row of a file without a header. Rows before it are titles.
     pub(crate) row: Range<usize>,
+    pub(crate) doubt: Option<Doubt>,
+}
+
+/// Why a guessed header may be wrong.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Doubt {
+    /// It may be a title above the real header.
+    Title,
+    /// Its cells are values like those below it.
+    Values,
+    /// It has no name in common with the header of the job's first input.
+    Unrelated,
 }
 
 impl Csv {
@@ -34,98 +45,31 @@ impl Csv {
             row_number += 1;
         }
 
-        match self.header {
-            HeaderRow::Guessed => return self.guess(start, offset),
+        let header = match self.header {
+            HeaderRow::Guessed => self.guess(start, offset),
             HeaderRow::Number(n) => {
                 for _ in row_number..n {
                     offset = self.row_at(start, offset).end;
                 }
+                self.header_at(start, offset)
             }
-            HeaderRow::None => {}
-        }
+            HeaderRow::None => self.header_at(start, offset),
+        };
+        Header { csv: header.csv.with_apostrophes_of(&start[header.row.clone()]), ..header }
+    }
 
+    /// Takes the first row from `offset` on that is not empty for the header.
+    fn header_at(self, start: &[u8], mut offset: usize) -> Header {
         offset += start[offset..].iter().take_while(|byte| matches!(byte, b'\n' | b'\r')).count();
         let row = self.row_at(start, offset);
-        let csv = self.detect(&start[row]);
-        Header { csv, row: csv.row_at(start, offset) }
+        let searched = offset..row.end.max(SEARCH_BYTES).min(start.len());
+        let csv = self.detect_in(&start[row], &start[searched]);
+        Header { csv, row: csv.row_at(start, offset), doubt: None }
     }
 
     /// The row that begins at `offset`, with its line end.
-    fn row_at(self, text: &[u8], offset: usize) -> Range<usize> {
+    pub(super) fn row_at(self, text: &[u8], offset: usize) -> Range<usize> {
         offset..self.end(text, offset, None).unwrap_or(text.len())
-    }
-
-    /// Guesses which row is the header. A candidate is a row with text in a cell other than the first. If rows precede
-    /// it, they are skipped as titles, but only if most of the file's first rows have as many cells as the candidate.
-    /// If no row qualifies, the first row is the header.
-    fn guess(self, start: &[u8], mut offset: usize) -> Header {
-        let text = &start[..start.len().min(SEARCH_BYTES)];
-        let mut first: Option<Header> = None;
-        let mut rows = 0;
-        let mut after_empty = false;
-
-        while offset < text.len() && rows < FIRST_ROWS {
-            let end = self.row_at(text, offset).end;
-            let row = without_end(&text[offset..end]);
-            if row.is_empty() {
-                offset = end;
-                after_empty = true;
-                continue;
-            }
-
-            let csv = self.detect(row);
-            let candidate = || Header { csv, row: csv.row_at(start, offset) };
-            let has_names = csv.cells(row).skip(1).any(|cell| !cell.trim_ascii().is_empty());
-
-            // Most rows must have as many cells as this row. After an empty line, exactly half suffices, so that a
-            // title followed by a header without data rows is recognised.
-            let min_balance = if after_empty { 0 } else { 1 };
-            let sampled_rows = 2 * rows + FIRST_ROWS;
-            let has_usual_width = || csv.balance(text, sampled_rows, csv.width(row)) >= min_balance;
-            let is_numeric = || csv.cells(row).all(|cell| is_number(&cell));
-            let follows_titles = || has_usual_width() && !is_numeric();
-
-            let is_comment = csv.is_comment(row, &text[end..]);
-            let is_candidate = has_names && !is_comment;
-            let is_first_row = first.is_none();
-            if is_candidate && is_first_row {
-                return candidate();
-            }
-            if is_candidate && follows_titles() {
-                return candidate();
-            }
-
-            first.get_or_insert_with(candidate);
-            offset = end;
-            rows += 1;
-            after_empty = false;
-        }
-        first.unwrap_or(Header { csv: self.detect(b""), row: offset..offset })
-    }
-
-    /// Whether a row is a comment. A row that starts with a comment mark (`#`) may still be the header, if it has as
-    /// many cells as the data row after it. NumPy's `savetxt` writes such headers.
-    fn is_comment(self, row: &[u8], mut after: &[u8]) -> bool {
-        if !has_comment_mark(row) {
-            return false;
-        }
-
-        let Some(next) = self.next(&mut after) else { return false };
-        has_comment_mark(next) || self.width(next) != self.width(row)
-    }
-
-    /// Among the first `rows` rows, the number that have `width` cells minus the number that do not. Comments are
-    /// ignored.
-    fn balance(self, mut text: &[u8], rows: usize, width: usize) -> isize {
-        let mut balance = 0;
-        for _ in 0..rows {
-            let Some(row) = self.next(&mut text) else { break };
-            if has_comment_mark(row) {
-                continue;
-            }
-            balance += if self.width(row) == width { 1 } else { -1 };
-        }
-        balance
     }
 
     /// A prefix of the file that is long enough for [`Csv::header`] to find the same header as in the whole file.
@@ -142,7 +86,7 @@ impl Csv {
 
     /// Picks the separator that splits `row` into the most cells, unless one is already set. Falls back to
     /// [`ONE_COLUMN`] if no separator splits it.
-    fn detect(self, row: &[u8]) -> Self {
+    pub(super) fn detect(self, row: &[u8]) -> Self {
         let row = without_end(row);
         let dialect_with = |separator: &u8| Self { separator: Some(*separator), ..self }.spaced_as(row);
         let separators = self.separator.as_ref().map_or(SEPARATORS, std::slice::from_ref);
@@ -154,30 +98,17 @@ impl Csv {
         }
     }
 
-    /// Returns a warning if `header` does not look like the header for `row`, the row after it.
-    pub(crate) fn warning(self, header: &[u8], row: &[u8]) -> Option<InputWarning> {
-        let header = without_end(header);
-        if self.separator == Some(ONE_COLUMN) && header.contains(&b'|') {
-            return Some(InputWarning::PipeInHeader);
+    /// Like [`Csv::detect`] for the first of `rows`. If no usual separator splits it, `|` may: if it splits most of the
+    /// rows alike.
+    pub(super) fn detect_in(self, row: &[u8], rows: &[u8]) -> Self {
+        let csv = self.detect(row);
+        if csv.separator != Some(ONE_COLUMN) || self.separator.is_some() {
+            return csv;
         }
 
-        let mut names = self.trimmed_cells(header);
-        if self.header == HeaderRow::Guessed && names.iter().any(|name| is_number(name)) {
-            return Some(InputWarning::NumbersInHeader);
-        }
-
-        if !self.has_names() {
-            return None;
-        }
-
-        let width = names.len();
-        names.sort_unstable();
-        names.dedup();
-        let has_duplicates = names.len() < width;
-        if has_duplicates || self.trimmed_cells(row).len() > width {
-            return Some(InputWarning::OddHeader);
-        }
-        None
+        let piped = Self { separator: Some(b'|'), ..self }.spaced_as(without_end(row));
+        let width = piped.width(without_end(row));
+        if width > 1 && piped.balance(rows, PIPE_ROWS, width) > 0 { piped } else { csv }
     }
 
     /// The cells of a row, trimmed of white space, without any trailing empty cells.
@@ -189,17 +120,6 @@ impl Csv {
         }
         cells
     }
-}
-
-/// Whether a row begins with a comment mark.
-fn has_comment_mark(row: &[u8]) -> bool {
-    row.starts_with(b"# ") || row.starts_with(b"##")
-}
-
-fn is_number(cell: &[u8]) -> bool {
-    let cell = cell.trim_ascii();
-    let ends_with_digit = cell.last().is_some_and(u8::is_ascii_digit);
-    ends_with_digit && str::from_utf8(cell).is_ok_and(|text| text.parse::<f64>().is_ok())
 }
 
 /// A row without its line end.
@@ -236,12 +156,30 @@ mod tests {
             ("# Mill 2, east\n# in kg\nday,rye,oats\n1,2,3\n", "day,rye,oats\n", ','),
             ("# x,y\n1,2\n", "# x,y\n", ','),
             ("n,,\n1,2,3\n4,5,6\n", "n,,\n", ','),
+            ("# Mill 2, east\nday,rye\n1,2\n", "day,rye\n", ','),
+            ("Sales, north\n\nday;rye;oats\n1;2;3\n", "day;rye;oats\n", ';'),
+            ("a|b\nx, y|2\n", "a|b\n", '|'),
+            ("land,2025,2026\nPeru,5,6\n", "land,2025,2026\n", ','),
         ] {
             let found = Csv::default().header(text.as_bytes());
+            assert_eq!(found.doubt, None, "{text:?}");
             assert_eq!((&text[found.row], found.csv.separator()), (header, Some(separator as u8)), "{text:?}");
         }
         let wide = format!("{}\n1\n", "name,".repeat(50_000));
         assert_eq!(Csv::default().header(wide.as_bytes()).row, 0..wide.len() - 2);
+    }
+
+    #[test]
+    fn unclear_headers_are_doubted() {
+        for (text, doubt) in [
+            ("tags\nred;green\nblue;pink\n", Doubt::Title),
+            ("id,,\n1,ann,Oslo\n2,bo,Lima\n", Doubt::Title),
+            ("cy,7\ndee,9\n", Doubt::Values),
+            ("ann,1990\nbo,1985\n", Doubt::Values),
+            ("# no names\n2026-03-01,rye\n2026-03-02,oats\n", Doubt::Values),
+        ] {
+            assert_eq!(Csv::default().header(text.as_bytes()).doubt, Some(doubt), "{text:?}");
+        }
     }
 
     #[test]

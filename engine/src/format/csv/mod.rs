@@ -2,7 +2,8 @@
 //!
 //! As in Python's `csv` module, a quote starts a quoted cell only at the beginning of a cell, and is an ordinary
 //! character elsewhere. Rows end with LF, CR LF or CR. Empty lines are not rows. `dialect` has the variants of the
-//! format, `header` detects the variant of a file, and `cells` splits rows. `split` finds rows and cells at once.
+//! format, `header` detects the variant of a file, `guess` finds its header, `checks` refuses an unclear one,
+//! and `cells` splits rows. `split` finds rows and cells at once. `written` has the rules by which cells are written.
 //!
 //! A chunk that starts in the middle of a file must find out whether it starts inside a quoted cell. To do so, it scans
 //! some of the preceding text twice: once assuming that the scan starts inside a quoted cell, and once assuming that it
@@ -10,16 +11,20 @@
 //! discarded. If neither finds such a cell, both scans restart further back.
 
 mod cells;
+mod checks;
 mod dialect;
+mod guess;
 mod header;
 mod split;
+pub(crate) mod written;
 
 use std::ops::Range;
 
 use super::BYTE_ORDER_MARK;
 pub use cells::{Cells, Table};
+pub(crate) use checks::{FirstHeader, HeaderError};
 pub use dialect::Csv;
-pub(crate) use header::Header;
+pub(crate) use header::{Doubt, Header, SEARCH_BYTES};
 pub use split::Split;
 
 /// Maximum length of a quoted cell in bytes. Bounds how much text before a chunk is scanned to find its first row.
@@ -250,12 +255,7 @@ impl Csv {
     /// Finds the first malformed quoted cell. Returns the offset of its opening quote, and what is wrong. `rows` must
     /// be whole rows.
     pub(crate) fn bad_quote(self, rows: &[u8]) -> Option<(usize, BadQuote)> {
-        let is_separator = |byte: u8| match self.separator {
-            // The real separator may be `|`, which is not detected. Accept it here: the header check warns about that
-            // case.
-            Some(ONE_COLUMN) => byte == b'|',
-            separator => separator == Some(byte),
-        };
+        let is_separator = |byte: u8| self.separator == Some(byte);
         let is_blank = |byte: u8| matches!(byte, b' ' | b'\t') && !is_separator(byte);
         let ends_cell = |byte: u8| is_separator(byte) || matches!(byte, b'\n' | b'\r');
 

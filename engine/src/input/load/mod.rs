@@ -26,6 +26,7 @@ use super::sample::{Extent, InputRange, ReadSome, Records, STREAM_READ, Sampled,
 use super::{Input, Source};
 use crate::error::Error;
 use crate::format::chunk::{Chunk, Format};
+use crate::format::csv::SEARCH_BYTES;
 use crate::format::window::Window;
 use crate::row::Batch;
 use crate::scratch::Mapping;
@@ -179,7 +180,7 @@ pub(crate) struct Split {
 }
 
 impl Sources {
-    pub(crate) fn new(inputs: Vec<Input>, reading: ReadOptions) -> Result<Self, Error> {
+    pub(crate) fn new(inputs: Vec<Input>, mut reading: ReadOptions) -> Result<Self, Error> {
         let names: Vec<String> = inputs.iter().map(|input| input.name().to_string()).collect();
         let access = inputs.iter().zip(&names).map(|(input, name)| access(&reading, input, name));
         let access = access.collect::<Result<Vec<_>, _>>()?;
@@ -190,6 +191,15 @@ impl Sources {
                     return Err(Error::Ragged { name: name.clone(), len: input.len, size });
                 }
             }
+        }
+
+        if inputs.len() > 1
+            && reading.compares_headers()
+            && let Some(first) = inputs.iter().position(|input| input.len > 0 && input.source.is_rereadable())
+            && let Ok(read) = inputs[first].peek()
+        {
+            let raw = BufReader::with_capacity(SEARCH_BYTES, Sequential::new(read));
+            reading.read_first_header((first as u32, &names[first]), Box::new(raw));
         }
 
         let mut sources = Self {

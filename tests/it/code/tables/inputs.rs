@@ -41,32 +41,37 @@ fn spaces_before_quotes_give_the_same_rows_at_any_size() {
 
 #[test]
 #[ignore = "slow"]
-fn a_guessed_header_is_told_and_can_be_set() {
+fn an_unclear_header_is_refused_and_can_be_set() {
     let titled = "tags\nx;y\nz;w\n";
-    assert_eq!(rows(titled, "csv").noted("if 'x;y' is not the header"), "{\"x\": \"z\", \"y\": \"w\"}\n");
+    rows(titled, "csv").refused("csv,header=1");
     assert_eq!(rows(titled, "csv,header=1").silent(), "{\"tags\": \"x;y\"}\n{\"tags\": \"z;w\"}\n");
     assert_eq!(
         rows("# mill, east\nkg,t,l\n1,2,3\n", "csv").noted("'kg,t,l'"),
         "{\"kg\": \"1\", \"t\": \"2\", \"l\": \"3\"}\n"
     );
-    rows("spelt,4\nemmer,9\n", "csv").noted("csv,header=none");
+    rows("spelt,4\nemmer,9\n", "csv").refused("csv,header=none");
     assert_eq!(rows("spelt, 4\nemmer, 9\n", "csv,header=none").silent(), "[\"spelt\", \"4\"]\n[\"emmer\", \"9\"]\n");
-    rows("k,,\n1,,\n2,3,4\n", "csv").noted("keeps only the last");
+    assert_eq!(rows("k,,\n2,3,4\n", "csv").silent(), "{\"k\": \"2\", \"\": \"3\", \"column3\": \"4\"}\n");
     assert_eq!(rows("kg\n\"\"\n \n2\n", "csv").silent(), "{\"kg\": \"\"}\n{\"kg\": \"2\"}\n");
 }
 
 #[test]
-fn files_with_other_headers_get_a_note() {
+fn sort_refuses_files_with_other_headers() {
     let f = Folder::new();
     for (name, text) in [("a", "k,kg\nx,1\n"), ("b", "k, kg\ny, 2\n"), ("c", "k,tons\nz,3\n")] {
         f.file(&format!("in/{name}"), text);
     }
-    f.job(SAME, "in/a in/b --input-format csv").silent();
-    f.job(SAME, "in --input-format csv").noted("in/c has a different header than the first input: 'k,tons'");
-    f.run("run sort in --input-format csv --header").noted("in/c has a different header");
+    f.job(SAME, "in --input-format csv").silent();
+    f.run("run sort in --input-format csv --header").refused("its header, 'k,tons', differs from that of in/a");
 
-    f.file("later", "k,kg,shop\nx,1,mill\n");
-    f.job(SAME, "in/a later --input-format csv").noted("later has more columns than the first input: 'k,kg,shop'");
+    f.file("later", "k;kg\nw;1\n");
+    let sort = "run sort in/a later --input-format csv --header --field 1";
+    f.run(sort).refused("its separator differs");
+    assert_eq!(f.out(&format!("{sort} --output-format csv")), "k,kg\nw,1\nx,1\n");
+
+    f.file("piece", "w,2\n");
+    assert_eq!(f.out("run sort in/a piece --input-format csv --header --field 1"), "k,kg\nw,2\nx,1\n");
+    f.run("run top --records in/a --input-format csv --columns k").refused("in/a is not a Parquet file");
 }
 
 #[test]

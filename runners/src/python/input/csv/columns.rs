@@ -10,10 +10,10 @@ use crate::python::codec::inference::Inference;
 
 impl Header {
     /// The batch of a block's rows, and the offset of each. `None` if the block must be parsed row by row: if it has a
-    /// bad row, surplus cells, or numbers that need a decimal type, in which Arrow would change their digits.
+    /// bad row, or numbers that need a decimal type, in which Arrow would change their digits.
     pub(super) fn batch(&self, block: &[u8]) -> Option<(Batch, Vec<u32>)> {
         let has_decimals = self.columns.iter().any(|column| column.parser.kind() == Kind::Decimal);
-        if self.columns.is_empty() || has_decimals || !self.duplicates.is_empty() {
+        if self.columns.is_empty() || has_decimals {
             return None;
         }
 
@@ -32,8 +32,7 @@ impl Header {
         let mut row = Vec::new();
         let mut split = self.table.split(block);
         while let Some(offset) = split.next_row(&mut row) {
-            let has_surplus = if self.is_strict { self.is_shifted(&row) } else { row.len() > self.width };
-            if has_surplus {
+            if self.is_shifted(&row) {
                 return None;
             }
 

@@ -3,10 +3,11 @@
 use std::borrow::Cow;
 
 use gristmill_engine::format::chunk::Table;
+use gristmill_engine::input::PartitionCell;
 use gristmill_engine::row::{Batch, Value};
 
 use crate::python::codec::parser::Parser;
-use crate::python::codec::pickle::with_surrogates;
+use crate::python::input::partition;
 use crate::python::plan::Read;
 
 /// The parsed header of a file.
@@ -14,19 +15,19 @@ pub(super) struct Header {
     pub(super) table: Table,
     /// The columns to read. Empty if the file has no column names.
     pub(super) columns: Vec<Column>,
-    /// The pairs of columns that have the same name.
-    pub(super) duplicates: Vec<(usize, usize)>,
     /// The number of names; unlimited if there are none.
     pub(super) width: usize,
-    /// Whether surplus cells make a row a bad record.
-    pub(super) is_strict: bool,
+    /// Whether folders add columns that the file lacks.
+    pub(super) has_partition: bool,
     null_values: Vec<String>,
 }
 
 pub(super) struct Column {
     pub(super) name: Vec<u8>,
-    /// Its position in the file.
+    /// Its position in the file. No row reaches that of a column which a folder adds.
     index: usize,
+    /// The cell of each row, if a folder adds the column.
+    folder_cell: Option<Cow<'static, [u8]>>,
     pub(super) parser: Parser,
 }
 
@@ -37,8 +38,13 @@ impl Column {
 }
 
 impl Header {
-    pub(super) fn new(table: Table, read: &Read) -> Result<Self, String> {
-        let names = table.names().unwrap_or_default();
+    pub(super) fn new(table: Table, read: &Read, partition: &[PartitionCell]) -> Result<Self, String> {
+        let mut names = table.names().unwrap_or_default().to_vec();
+        let stored_columns = names.len();
+        let added = partition::absent_from(partition, &names);
+        let has_partition = !added.is_empty();
+        names.extend(added.iter().map(|cell| cell.column.clone().into_bytes()));
+
         let number = |name: &String| {
             names.iter().rposition(|column| column == name.as_bytes()).ok_or_else(|| {
                 let shown: Vec<_> = names.iter().map(|name| String::from_utf8_lossy(name)).collect();
@@ -62,23 +68,15 @@ impl Header {
         for index in numbers {
             let name = names[index].clone();
             let parser = read.parser(&String::from_utf8_lossy(&name));
-            columns.push(Column { name, index, parser });
-        }
-
-        let mut sorted: Vec<_> = names.iter().zip(0..).collect();
-        sorted.sort_unstable();
-        let is_read =
-            |name: &[u8]| read.columns.is_empty() || read.columns.iter().any(|column| column.as_bytes() == name);
-        let mut duplicates = Vec::new();
-        for ((name, first), (next_name, later)) in sorted.iter().zip(sorted.iter().skip(1)) {
-            if name == next_name && is_read(name) {
-                duplicates.push((*first, *later));
-            }
+            let (index, folder_cell) = match index.checked_sub(stored_columns) {
+                Some(number) => (usize::MAX, partition::csv_cell(added[number], &parser)),
+                None => (index, None),
+            };
+            columns.push(Column { name, index, folder_cell, parser });
         }
 
         let width = table.names().map_or(usize::MAX, <[_]>::len);
-        let is_strict = read.has_column_options();
-        Ok(Self { table, columns, duplicates, width, is_strict, null_values: read.null_values.clone() })
+        Ok(Self { table, columns, width, has_partition, null_values: read.null_values.clone() })
     }
 
     /// Whether a row has values beyond the header. An unquoted separator may then have shifted cells into the wrong
@@ -90,8 +88,8 @@ impl Header {
 
     /// A column's cell in a row, unless the row is too short or the cell is one of the null values.
     #[inline]
-    pub(super) fn cell<'r, 'b>(&self, column: &Column, cells: &'r [Cow<'b, [u8]>]) -> Option<&'r Cow<'b, [u8]>> {
-        let cell = cells.get(column.index)?;
+    pub(super) fn cell<'r, 'b>(&self, column: &'r Column, cells: &'r [Cow<'b, [u8]>]) -> Option<&'r Cow<'b, [u8]>> {
+        let cell = cells.get(column.index).or(column.folder_cell.as_ref())?;
         let is_null = self.null_values.iter().any(|null| null.as_bytes() == cell.trim_ascii());
         if is_null { None } else { Some(cell) }
     }
@@ -102,7 +100,10 @@ impl Header {
             return Ok(Value::Null);
         }
 
-        let text = std::mem::take(&mut cells[column.index]);
+        let text = match cells.get_mut(column.index) {
+            Some(cell) => std::mem::take(cell),
+            None => column.folder_cell.clone().unwrap_or_default(),
+        };
         column.parser.value(text).map_err(|reason| format!("column {}: {reason}", column.shown_name()))
     }
 
@@ -123,15 +124,8 @@ impl Header {
 
     /// A row with a value of each column's declared type. Without column names, a row that has no fields.
     pub(super) fn example(&self) -> Value<'_> {
-        let mut fields = Vec::new();
-        for Column { name, parser, .. } in &self.columns {
-            let name = with_surrogates(name);
-            let is_repeated = !self.duplicates.is_empty() && fields.iter().any(|(earlier, _)| *earlier == name);
-            if !is_repeated {
-                fields.push((name, parser.example()));
-            }
-        }
-        Value::Struct(fields)
+        let fields = self.columns.iter().map(|column| (Cow::from(&column.name), column.parser.example()));
+        Value::Struct(fields.collect())
     }
 
     /// Builds a batch from `rows`, in which each all-null column gets its declared type. `None` if no column is all

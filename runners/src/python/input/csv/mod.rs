@@ -6,14 +6,13 @@ mod header;
 
 use std::borrow::Cow;
 
-use std::sync::LazyLock;
-
-use gristmill_engine::error::Advice;
+use gristmill_engine::codec::charset::check_utf8;
 use gristmill_engine::format::chunk::{Csv, Table};
 use gristmill_engine::row::{Batch, Value};
 use gristmill_engine::runner::BadRecord;
 
 use self::header::Header;
+use super::partition::Partition;
 use super::router::Router;
 use super::rows::frame;
 use super::views;
@@ -21,29 +20,22 @@ use crate::python::codec::pickle::Pickler;
 use crate::python::frame::Down;
 use crate::python::plan::{Read, Takes};
 
-static LOST_CELLS: LazyLock<String> = LazyLock::new(|| {
-    let loss = "a CSV input has cells under names that its header repeats or leaves empty, and each row keeps only the \
-                last of them";
-    format!("{loss}; {}", Advice::NameColumnsOnce)
-});
-
 /// Turns the blocks of a task into frames.
 pub(crate) struct CsvRows {
     csv: Csv,
     read: Read,
     header: Option<Header>,
+    pub(crate) partition: Partition,
     /// Number of bad rows that may be skipped. One more fails the job, so reading stops there.
     skip: u64,
     /// Total size in bytes of the records that the task has read so far.
     bytes_read: usize,
     pub(crate) bad: Vec<BadRecord>,
-    /// A note for the user.
-    pub(crate) note: Option<&'static str>,
 }
 
 impl CsvRows {
     pub(crate) fn new(csv: Csv, read: Read, skip: u64) -> Self {
-        Self { csv, read, header: None, skip, bytes_read: 0, bad: Vec::new(), note: None }
+        Self { csv, read, header: None, partition: Partition::default(), skip, bytes_read: 0, bad: Vec::new() }
     }
 
     /// Starts another file, whose first record is its header.
@@ -54,7 +46,7 @@ impl CsvRows {
     /// Parses the first record of a file, which takes `len` bytes of the input.
     fn push_header(&mut self, record: &[u8], len: usize, router: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
         let table = Table::new(self.csv, record);
-        let header = self.header.insert(Header::new(table, &self.read)?);
+        let header = self.header.insert(Header::new(table, &self.read, &self.partition)?);
 
         let has_header = !header.table.names().is_some_and(|names| names.iter().all(Vec::is_empty));
         if has_header && let Some(census) = router.census() {
@@ -93,7 +85,9 @@ impl CsvRows {
         }
 
         let has_failed = self.bad.len() as u64 > self.skip;
+        let is_utf8 = check_utf8(record).is_ok();
         if !has_failed
+            && is_utf8
             && takes_batches(&self.read, router)
             && let Some((batch, offsets)) = header.batch(record)
         {
@@ -103,31 +97,28 @@ impl CsvRows {
             }
         }
 
-        // If the router may accept typed rows, buffer the rows and their surplus cells. Otherwise pickle each row
-        // immediately.
+        // If the router may accept typed rows, buffer the rows. Otherwise pickle each row immediately.
         let mut rows = Vec::new();
-        let mut held_surplus = Vec::new();
         let mut cells = Vec::new();
         let mut offsets = Vec::new();
         let mut content = Vec::new();
         let mut pickled = Pickler::new(&mut content);
 
         let has_names = header.table.names().is_some();
-        let Header { width, is_strict, .. } = *header;
-        let text_columns = if is_strict || router.takes_values() { None } else { header.table.names() };
+        let has_plain_cells = !self.read.has_column_options() && !header.has_partition;
+        let may_pickle_texts = is_utf8 && has_plain_cells && !router.takes_values();
+        let text_columns = if may_pickle_texts { header.table.names() } else { None };
+
+        let row_at = |offset: usize| {
+            let next_row = header.table.rows(&record[offset..]).nth(1);
+            let end = next_row.map_or(record.len(), |(row_len, _)| offset + row_len);
+            record[offset..end].trim_ascii_end()
+        };
 
         let mut split = header.table.split(record);
         while let Some(offset) = split.next_row(&mut cells) {
             if self.bad.len() as u64 > self.skip {
                 break;
-            }
-
-            let is_lost = |(first, later): &(usize, usize)| {
-                let Some(cell) = cells.get(*first) else { return false };
-                !cell.is_empty() && cells.get(*later) != Some(cell)
-            };
-            if header.duplicates.iter().any(is_lost) {
-                self.note.get_or_insert(LOST_CELLS.as_str());
             }
 
             if let Some(names) = text_columns
@@ -138,42 +129,30 @@ impl CsvRows {
                 continue;
             }
 
-            let is_rejected = is_strict && header.is_shifted(&cells);
-            let surplus = cells.split_off(width.min(cells.len()));
-            let row = if is_rejected {
-                Err(format!("it has {} cells, but the header has {width}", width + surplus.len()))
+            let row = if !is_utf8 && let Err(error) = check_utf8(row_at(offset)) {
+                Err(error.to_string())
+            } else if header.is_shifted(&cells) {
+                Err(format!("it has {} cells, but the header has {}", cells.len(), header.width))
             } else {
+                cells.truncate(header.width);
                 header.row(&mut cells)
             };
             match row {
                 Ok(row) => {
                     offsets.push(offset as u32);
-                    let surplus = if is_strict { Vec::new() } else { surplus };
                     if router.takes_values() {
                         rows.push(row);
-                        held_surplus.push(surplus);
                     } else {
-                        pickle(&row, &surplus, &mut pickled)?;
+                        pickle(&row, &mut pickled)?;
                     }
                 }
                 Err(reason) => {
-                    let next_row = header.table.rows(&record[offset..]).nth(1);
-                    let end = next_row.map_or(record.len(), |(row_len, _)| offset + row_len);
-                    self.bad.push(BadRecord {
-                        at: bytes_read + offset,
-                        reason,
-                        record: record[offset..end].trim_ascii_end().into(),
-                    });
+                    self.bad.push(BadRecord { at: bytes_read + offset, reason, record: row_at(offset).into() });
                 }
             }
         }
 
-        let has_surplus = held_surplus.iter().any(|surplus| !surplus.is_empty());
-        let fit_the_header = has_names && header.duplicates.is_empty() && !has_surplus;
-        let is_text = || {
-            str::from_utf8(record).is_ok() && header.columns.iter().all(|column| str::from_utf8(&column.name).is_ok())
-        };
-        if router.takes_values() && fit_the_header && is_text() {
+        if router.takes_values() && has_names {
             if router.merges()
                 && !rows.is_empty()
                 && let Some(batch) = header.with_empty_columns(&rows)
@@ -190,8 +169,8 @@ impl CsvRows {
             }
         }
 
-        for (row, surplus) in rows.iter().zip(&held_surplus) {
-            pickle(row, surplus, &mut pickled)?;
+        for row in &rows {
+            pickle(row, &mut pickled)?;
         }
         pickled.finish();
         frame(Down::Rows, Some(len), &offsets, router.frames_for_interpreter(), |out| out.extend_from_slice(&content));
@@ -234,15 +213,7 @@ fn pickle_texts(names: &[Vec<u8>], cells: &[Cow<'_, [u8]>], pickler: &mut Pickle
     pickler.end_dict();
 }
 
-/// Appends a row. As with `csv.DictReader`, surplus cells form a list under the key `None`.
-fn pickle(row: &Value<'_>, surplus: &[Cow<'_, [u8]>], pickler: &mut Pickler<'_>) -> Result<(), String> {
+fn pickle(row: &Value<'_>, pickler: &mut Pickler<'_>) -> Result<(), String> {
     pickler.next_row();
-    pickler.value(row)?;
-    if !surplus.is_empty() {
-        pickler.none();
-        let texts = surplus.iter().map(|cell| Value::text(cell)).collect();
-        pickler.value(&Value::List(texts))?;
-        pickler.set_item();
-    }
-    Ok(())
+    pickler.value(row)
 }
