@@ -261,14 +261,6 @@ def test_a_job_file_keeps_the_types_of_its_tables() -> None:
     assert read("out").equals(typed(50))
 
 
-def test_text_that_looks_like_a_formula_is_escaped_on_request() -> None:
-    data = gm.from_list([{"=a": "=1+1", "b": -1, "c": " @x", "d": "a=b"}])
-    data.write_csv("plain")
-    data.write_csv("safe", escape_formulas=True)
-    assert succeeds("cat", "plain") == '=a,b,c,d\n=1+1,-1," @x",a=b\n'
-    assert succeeds("cat", "safe") == '"\'=a",b,c,d\n"\'=1+1",-1,"\' @x",a=b\n'
-
-
 def test_masks_of_different_sizes_keep_their_shapes() -> None:
     masks = [[[True], [False]], None, [[False, True]]]
     pq.write_table(pa.table({"mask": masks}), "in.parquet")

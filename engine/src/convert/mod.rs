@@ -69,9 +69,10 @@ pub(crate) struct TableFlags {
         help_heading = "Output"
     )]
     pub(crate) partition_by: Vec<String>,
-    /// In CSV, put ' before text that a spreadsheet would take for a formula
+    /// In CSV, put ' before text that a spreadsheet would take for a formula; on unless it is set to false
     #[arg(id = "rows.escape-formulas", long = "escape-formulas", requires = "rows.format", help_heading = "Output")]
-    pub(crate) escape_formulas: bool,
+    #[arg(value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) escape_formulas: Option<bool>,
     /// Begin another file after N rows
     #[arg(id = "rows.max-file-rows", long = "max-file-rows", value_name = "N", requires = "rows.format")]
     #[arg(help_heading = "Output", value_parser = clap::value_parser!(u64).range(1..))]
@@ -132,12 +133,15 @@ impl RowFlags {
         if partition_by.iter().any(String::is_empty) || first_repeated(partition_by).is_some() {
             return Err("the partition columns need names that are neither empty nor repeated".into());
         }
+        for column in partition_by {
+            folders::check_column(column)?;
+        }
 
         let Some(format) = self.table.format else {
             let (job, _) = build(rows, pass)?;
             return Ok(job);
         };
-        if self.table.escape_formulas && format != OutputFormat::Csv {
+        if self.table.escape_formulas.is_some() && format != OutputFormat::Csv {
             return Err("--escape-formulas needs --output-format csv".into());
         }
 

@@ -58,7 +58,7 @@ impl Parts {
         context: &'t Context<'t>,
     ) -> Result<Table<'t>, Error> {
         // As in Hive, Parquet files omit the partition columns, whose values are in the folder names. CSV and JSON
-        // files keep these columns, because their readers ignore folder names.
+        // files keep these columns, because many of their readers ignore folder names.
         let omitted_columns = if self.format == OutputFormat::Parquet { &self.flags.partition_by[..] } else { &[] };
         let mut all_columns = self.flags.schema.to_columns();
         add_columns(&mut all_columns, parts, context)?;
@@ -82,7 +82,7 @@ impl Parts {
         }
 
         let compress = options.compress;
-        let escapes_formulas = self.flags.escape_formulas;
+        let escapes_formulas = self.flags.escape_formulas.unwrap_or(true);
         Ok(Table {
             format: self.format,
             columns,

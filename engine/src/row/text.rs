@@ -7,6 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use super::{SECOND, Value, calendar, start_of};
+use crate::format::csv::written::{needs_apostrophe, needs_quotes};
 
 /// The end of a message about text in another encoding.
 pub(crate) fn not_utf8() -> String {
@@ -67,12 +68,12 @@ impl Value<'_> {
                 let fields = calendar(i128::from(*nanos))?;
                 write_time(fields, out);
             }
-            Self::DateTime(nanos) | Self::Instant(nanos) => {
+            Self::DateTime(nanos) | Self::Instant(nanos) | Self::Zoned(nanos, _) => {
                 let fields = calendar(*nanos)?;
                 write_date(fields, out);
                 out.push(b'T');
                 write_time(fields, out);
-                if let Self::Instant(_) = self {
+                if let Self::Instant(_) | Self::Zoned(..) = self {
                     out.extend_from_slice(b"+00:00");
                 }
             }
@@ -92,21 +93,15 @@ impl Value<'_> {
     /// Appends the value as a cell of CSV. A missing value is an empty cell, and empty text is `""`.
     fn cell(&self, escapes_formulas: bool, out: &mut Vec<u8>) -> Result<(), String> {
         let start = out.len();
-        let is_formula = escapes_formulas && matches!(self, Self::Text(text) if is_formula(text));
-        if is_formula {
-            out.push(b'\'');
-        }
         self.plain(out)?;
         let text = str::from_utf8(&out[start..]).map_err(|_| format!("it has {}", not_utf8()))?;
 
-        // Quote cells that contain any common separator, because some readers guess the separator. Also quote cells
-        // that begin with a space or `#`, because some readers trim spaces or skip comment lines.
-        let has_special_bytes = text.bytes().any(|byte| matches!(byte, b',' | b';' | b'\t' | b'"' | b'\n' | b'\r'));
-        let may_be_skipped = text.is_empty() || text.starts_with([' ', '#', '\u{feff}']);
-        let may_be_lost = may_be_skipped && *self != Self::Null;
-        let needs_quotes = has_special_bytes || is_formula || may_be_lost;
-        if needs_quotes {
-            let quoted = format!("\"{}\"", text.replace('"', "\"\""));
+        // Base64 may begin with a plus sign.
+        let is_text = matches!(self, Self::Text(_) | Self::Bytes(_));
+        let is_escaped = escapes_formulas && is_text && needs_apostrophe(text.as_bytes());
+        if is_escaped || (needs_quotes(text.as_bytes()) && !matches!(self, Self::Null)) {
+            let apostrophe = if is_escaped { "'" } else { "" };
+            let quoted = format!("\"{apostrophe}{}\"", text.replace('"', "\"\""));
             out.splice(start.., quoted.into_bytes());
         }
         Ok(())
@@ -121,14 +116,6 @@ impl Value<'_> {
         let shown: String = text.chars().take(MAX_CHARS).collect();
         if is_whole && shown.len() == text.len() { shown } else { shown + "…" }
     }
-}
-
-/// Whether a spreadsheet may evaluate this text as a formula. The list of leading characters is from OWASP's page "CSV
-/// Injection".
-fn is_formula(text: &[u8]) -> bool {
-    let Some(chunk) = text.utf8_chunks().next() else { return false };
-    let first = chunk.valid().trim_start_matches(' ').chars().next();
-    first.is_some_and(|first| "=+-@\t\r\n＝＋－＠".contains(first))
 }
 
 /// Appends a row of CSV.

@@ -6,7 +6,7 @@ import operator
 from typing import TYPE_CHECKING, Any, Callable, Literal, Sequence
 
 from gristmill._calls.awaiting import awaited
-from gristmill._client import places
+from gristmill._client import argument_types, places
 from gristmill._client.paths import Path, listed, located
 from gristmill._client.user_tracebacks import without_our_frames
 from gristmill._connectors.sink import Sink, Write
@@ -28,7 +28,6 @@ from gristmill._dataset.write_options import (
     sources_read_once,
     takes_table_options,
     takes_text_options,
-    warn_of_hidden_folders,
 )
 from gristmill._operators import batches, each, ends
 from gristmill._operators.base import Operator
@@ -74,7 +73,8 @@ class Writers(Base[T]):
         partition_columns = column_names(
             [partition_by] if isinstance(partition_by, str) else partition_by
         )
-        warn_of_hidden_folders(partition_columns)
+        for column in partition_columns:
+            argument_types.check_string("a column of partition_by", column)
         if options.get("overwrite") and not action.only_new:
             check_overwrite(action.place, self._node, folder)
 
@@ -219,7 +219,7 @@ class Writers(Base[T]):
         parts: int | None = None,
         partition_by: Names = None,
         compress: Codec | None = None,
-        escape_formulas: bool = False,
+        escape_formulas: bool = True,
         **options: Unpack[WriteOptions],
     ) -> Result:
         """Writes a row of CSV for each record to a new folder. Each file has a header.
@@ -232,7 +232,8 @@ class Writers(Base[T]):
             partition_by: As for `write_parquet`.
             compress: The codec of the files.
             escape_formulas: Whether to put ' before text that a spreadsheet would take for a
-                formula.
+                formula. `read_csv` removes it again. Turn it off for files that only other
+                programs read.
             **options: See `WriteOptions`, for an output that exists and for the size of files.
 
         Examples:
@@ -252,7 +253,7 @@ class Writers(Base[T]):
             schema,
             options,
             compress=compress,
-            escape_formulas=escape_formulas,
+            escape_formulas=None if escape_formulas else "false",
         )
 
     @without_our_frames

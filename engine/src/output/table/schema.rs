@@ -10,6 +10,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 
+use crate::format::csv::written::without_apostrophe;
 use crate::format::records;
 use crate::output::commit::decompressed;
 use crate::row::columns::Columns;
@@ -94,12 +95,7 @@ impl Schema {
         let _ = decoder.take(largest_window).read_to_end(&mut text);
 
         let mut rows = csv::Reader::from_reader(&text[..]);
-
-        // Strip the quote that `--escape-formulas` adds.
-        let plain = |name: &'_ str| match name.strip_prefix('\'') {
-            Some(rest) if rest.starts_with(['=', '+', '-', '@']) => rest.into(),
-            _ => name.into(),
-        };
+        let plain = |name: &str| String::from_utf8_lossy(without_apostrophe(name.as_bytes())).into_owned();
         let columns = rows.headers().ok()?.iter().map(plain).collect();
 
         // The header is known to be complete only if more text follows it. Otherwise the window may have truncated it.
