@@ -21,6 +21,11 @@ from gristmill._plan.graph import Files, Flow
 # A file's times may not change if it is written again this soon. FAT has the coarsest times.
 TIME_RESOLUTION_NS = 2 * 10**9
 
+# Stands for the type of a column whose dates can be read in more than one order.
+UNCLEAR_DATES = "unclear"
+# The types that keep a column's cells as text.
+TEXT_TYPES = ("str", "code")
+
 # Runs a flow into an operator, and stops after some records if their number is given.
 Run = Callable[[Flow, Operator, "int | None"], Stored]
 
@@ -79,8 +84,23 @@ def preferred_types(tasks: Iterable[list[tuple[str, list[str]]]]) -> dict[str, s
             earlier = allowed.get(name, types)
             allowed[name] = [type_ for type_ in earlier if type_ in types]
 
-    preferred = {name: types[0] for name, types in sorted(allowed.items()) if types}
-    return {name: type_ for name, type_ in preferred.items() if type_ != "str"}
+    preferred = {name: preferred_type(types) for name, types in sorted(allowed.items()) if types}
+    return {name: type_ for name, type_ in preferred.items() if type_ not in TEXT_TYPES}
+
+
+def preferred_type(types: list[str]) -> str:
+    orders = [type_ for type_ in types if type_ in ("datetime", "monthdatetime", "daydatetime")]
+    return UNCLEAR_DATES if len(orders) > 1 else types[0]
+
+
+def refuse_unclear_dates(types: dict[str, str]) -> None:
+    for name, type_ in types.items():
+        if type_ == UNCLEAR_DATES:
+            raise ValueError(
+                f"the dates of column {name!r} do not show whether the day, the month or the year "
+                f"comes first; name their format, as in types={{{name!r}: (date, '%d/%m/%Y'), "
+                "...: 'infer'}, or keep them as str"
+            )
 
 
 def versions_of(files: Files) -> list[Version] | None:

@@ -8,6 +8,7 @@ use chrono::{Datelike as _, NaiveDate, NaiveDateTime, NaiveTime};
 use gristmill_engine::row::Value;
 use serde::Deserialize;
 
+use super::exported::{self, First};
 use super::iso::{self, FRACTION_DIGITS};
 use super::number::Number;
 
@@ -15,6 +16,8 @@ use super::number::Number;
 /// ourselves: `%f` without a preceding point, and `%Z`.
 const FRACTION: char = '\u{1}';
 const ZONE_NAME: char = '\u{2}';
+/// Unicode's minus, which statistical agencies and some locales write.
+const MINUS_SIGN: char = '\u{2212}';
 /// Maximum absolute value of a Decimal's exponent.
 const MAX_EXPONENT: i32 = 100;
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
@@ -46,6 +49,9 @@ pub(crate) struct Spelling {
     /// For numbers, the decimal separator and the thousands separator.
     decimal: Option<char>,
     thousands: Option<char>,
+    /// For inferred dates that do not follow ISO 8601, their first field.
+    #[serde(skip)]
+    pub(super) first: Option<First>,
 }
 
 impl Spelling {
@@ -113,7 +119,7 @@ impl Spelling {
             Kind::Bool | Kind::Str | Kind::Infer => None,
             Kind::Date | Kind::Time | Kind::Datetime => match &self.format {
                 Some(format) => self.parse_temporal(text, format),
-                None => self.parse_iso(text).or_else(|| self.parse_loose_iso(text)),
+                None => self.parse_iso(text).or_else(|| self.parse_exported(text)),
             },
         }
     }
@@ -125,8 +131,12 @@ impl Spelling {
         if mark.is_ascii() { Number::parse(cell, mark as u8) } else { None }
     }
 
-    /// Normalises a number: uses `.` as the decimal separator, and removes thousands separators.
+    /// Normalises a number: uses `-` and `.` as its sign and decimal separator, and removes thousands separators.
     pub(super) fn normalized<'t>(&self, text: &'t str) -> Option<Cow<'t, str>> {
+        if let Some(magnitude) = text.strip_prefix(MINUS_SIGN).filter(|rest| !rest.starts_with(MINUS_SIGN)) {
+            return Some(format!("-{}", self.normalized(magnitude)?).into());
+        }
+
         let point = self.decimal.unwrap_or('.');
         if point == '.' && self.thousands.is_none() {
             return Some(text.into());
@@ -167,14 +177,21 @@ impl Spelling {
         }
     }
 
-    /// Parses what resembles ISO 8601 but is not, such as `2026-3-1 9:05`.
-    fn parse_loose_iso(&self, text: &str) -> Option<Value<'static>> {
-        let formats: &[&str] = match self.kind {
-            Kind::Date => &["%F"],
-            Kind::Time => &["%T%.f", "%R"],
-            _ => &["%FT%T%.f", "%F %T%.f", "%FT%T%.f%#z", "%F %T%.f%#z", "%FT%R", "%F %R", "%F"],
-        };
-        formats.iter().find_map(|format| self.parse_temporal(text, format))
+    /// Parses what is not ISO 8601, such as `2026/3/1 9:05`.
+    fn parse_exported(&self, text: &str) -> Option<Value<'static>> {
+        if self.kind == Kind::Time {
+            return time_value(exported::time(text)?);
+        }
+
+        // Only inference has checked that a column's dates cannot be read in another order.
+        let begins_with_year = text.bytes().take_while(u8::is_ascii_digit).count() == "2026".len();
+        let first = self.first.or(begins_with_year.then_some(First::Year))?;
+        let moment = exported::moment(text, first)?;
+        match self.kind {
+            Kind::Date if moment.has_clock => None,
+            Kind::Date => Some(date_value(moment.local.date())),
+            _ => Some(date_time_value(moment.local, moment.offset)),
+        }
     }
 
     fn parse_temporal(&self, text: &str, format: &str) -> Option<Value<'static>> {
@@ -211,7 +228,7 @@ fn time_value(time: NaiveTime) -> Option<Value<'static>> {
 }
 
 /// `offset` is the number of seconds by which `local` is ahead of UTC, if it has a time zone.
-fn date_time_value(local: NaiveDateTime, offset: Option<i32>) -> Value<'static> {
+pub(super) fn date_time_value(local: NaiveDateTime, offset: Option<i32>) -> Value<'static> {
     let nanos = epoch_nanos(local);
     match offset {
         Some(offset) => Value::Instant(nanos - i128::from(offset) * NANOS_PER_SECOND),
@@ -336,7 +353,8 @@ fn decimal_digits(text: &str) -> Option<String> {
 pub(crate) fn fuzz(bytes: &[u8]) {
     for kind in [Kind::Int, Kind::Float, Kind::Decimal, Kind::Date, Kind::Time, Kind::Datetime] {
         for format in [None, Some(format!("%y %j %I{FRACTION} {ZONE_NAME}"))] {
-            let _ = Spelling { kind, format, decimal: Some(','), thousands: Some('\u{a0}') }.value(bytes.into());
+            let _ = Spelling { kind, format, decimal: Some(','), thousands: Some('\u{a0}'), first: None }
+                .value(bytes.into());
         }
     }
 }

@@ -6,40 +6,70 @@
 
 use std::collections::BTreeMap;
 
+use chrono::Timelike as _;
 use gristmill_engine::row::{Value, calendar};
 use serde::Deserialize;
 
-use super::cells::{Kind, Spelling, iso_date_time};
+use super::cells::{Kind, Spelling, date_time_value, iso_date_time};
+use super::exported::{self, First};
+use super::iso::FRACTION_DIGITS;
 
 /// The spellings of floats without digits that programs write. Others, such as `Nan` and `INF`, may be names.
 const FLOAT_WORDS: [&str; 5] = ["nan", "NaN", "inf", "Inf", "Infinity"];
 /// The length of `2026-03-01`.
 const DATE_LEN: usize = 10;
-/// The digits of a second's fraction that Python's `datetime` holds.
-const MICROSECOND_DIGITS: usize = 6;
+const NANOS_PER_MICRO: u32 = 1000;
+/// With a plus sign, an integer of so many digits is taken for a phone number.
+const PHONE_DIGITS: usize = 8;
 
 /// A type that a column can be given.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Inferred {
     Bool,
+    /// Text. Only a plus sign and digits allow it, so a column without any other number is taken for dialling codes.
+    Code,
     Int,
     /// The type of a column that allows no other. It also comes before `Float` if all cells look like codes, as `12E3`
     /// and very long integers do.
     #[default]
     Str,
     Float,
+    Time,
     Date,
     /// A timestamp without an offset from UTC.
     Datetime,
     /// A timestamp with an offset.
     Instant,
+    /// The same two, with digits beyond microseconds.
+    NanoDatetime,
+    NanoInstant,
+    /// Dates and timestamps that begin with the month, or with the day. All others begin with the year.
+    MonthDate,
+    MonthDatetime,
+    DayDate,
+    DayDatetime,
 }
 
 impl Inferred {
     /// In order of preference.
-    pub(super) const ALL: [Self; 7] =
-        [Self::Bool, Self::Int, Self::Str, Self::Float, Self::Date, Self::Datetime, Self::Instant];
+    pub(super) const ALL: [Self; 15] = [
+        Self::Bool,
+        Self::Code,
+        Self::Int,
+        Self::Str,
+        Self::Float,
+        Self::Time,
+        Self::Date,
+        Self::Datetime,
+        Self::Instant,
+        Self::NanoDatetime,
+        Self::NanoInstant,
+        Self::MonthDate,
+        Self::MonthDatetime,
+        Self::DayDate,
+        Self::DayDatetime,
+    ];
 
     pub(super) fn name(self) -> String {
         format!("{self:?}").to_lowercase()
@@ -49,21 +79,32 @@ impl Inferred {
         match self {
             Self::Bool => Kind::Bool,
             Self::Int => Kind::Int,
-            Self::Str => Kind::Str,
+            Self::Str | Self::Code => Kind::Str,
             Self::Float => Kind::Float,
-            Self::Date => Kind::Date,
-            Self::Datetime | Self::Instant => Kind::Datetime,
+            Self::Time => Kind::Time,
+            Self::Date | Self::MonthDate | Self::DayDate => Kind::Date,
+            Self::Datetime | Self::NanoDatetime | Self::MonthDatetime | Self::DayDatetime => Kind::Datetime,
+            Self::Instant | Self::NanoInstant => Kind::Datetime,
+        }
+    }
+
+    /// The first field of its dates.
+    pub(super) fn first(self) -> First {
+        match self {
+            Self::MonthDate | Self::MonthDatetime => First::Month,
+            Self::DayDate | Self::DayDatetime => First::Day,
+            _ => First::Year,
         }
     }
 }
 
 /// The types that a cell allows, or all cells of a column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Allowed(u8);
+pub(crate) struct Allowed(u16);
 
 impl Allowed {
     /// What a missing cell allows.
-    pub(crate) const ANY: Self = Self(u8::MAX);
+    pub(crate) const ANY: Self = Self(u16::MAX);
     const NONE: Self = Self(0);
 
     fn only(inferred: Inferred) -> Self {
@@ -122,16 +163,19 @@ impl Allowed {
             return Self::only(Inferred::Bool);
         }
 
-        let allowed = match text.as_bytes() {
-            [_, _, _, _, b'-', _, _, b'-', _, _, ..] => Self::by_timestamp(text),
-            _ => spelling.normalized(text).and_then(|number| Self::by_number(&number)),
-        };
-        allowed.unwrap_or(Self::NONE)
+        if let [_, _, _, _, b'-', _, _, b'-', _, _, ..] = text.as_bytes()
+            && let Some(allowed) = Self::by_timestamp(text)
+        {
+            return allowed;
+        }
+
+        let by_number = spelling.normalized(text).and_then(|number| Self::by_number(&number));
+        by_number.unwrap_or_else(|| Self::by_exported_time(text))
     }
 
-    /// `text` has a point as its decimal mark. A plus sign or a needless zero before it makes it a code.
+    /// `text` has a point as its decimal mark. A needless zero before it makes it a code.
     fn by_number(text: &str) -> Option<Self> {
-        let magnitude = text.strip_prefix('-').unwrap_or(text);
+        let magnitude = text.strip_prefix(['-', '+']).unwrap_or(text);
         if FLOAT_WORDS.contains(&magnitude) {
             return Some(Self::only(Inferred::Float));
         }
@@ -141,7 +185,12 @@ impl Allowed {
 
         let float = magnitude.parse::<f64>().ok().filter(|float| float.is_finite())?;
         let mut allowed = Self::NONE;
-        if text.parse::<i64>().is_ok() {
+        let may_be_dialled = text.starts_with('+') && magnitude.bytes().all(|byte| byte.is_ascii_digit());
+        if may_be_dialled {
+            allowed = allowed.with(Inferred::Code);
+        }
+        let is_phone_number = may_be_dialled && magnitude.len() >= PHONE_DIGITS;
+        if text.parse::<i64>().is_ok() && !is_phone_number {
             allowed = allowed.with(Inferred::Int);
         }
         if magnitude.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
@@ -161,16 +210,59 @@ impl Allowed {
         }
 
         let fraction = clock.split_once(['.', ',']).map_or("", |(_, fraction)| fraction);
-        let mut lost_digits = fraction.bytes().take_while(u8::is_ascii_digit).skip(MICROSECOND_DIGITS);
+        let mut lost_digits = fraction.bytes().take_while(u8::is_ascii_digit).skip(FRACTION_DIGITS);
         if lost_digits.any(|digit| digit != b'0') {
-            return None;
+            return Some(Self::NONE);
         }
 
-        match iso_date_time(text)? {
-            Value::Instant(nanos) => calendar(nanos).ok().map(|_| Self::only(Inferred::Instant)),
-            _ if clock.is_empty() => Some(Self::only(Inferred::Date).with(Inferred::Datetime)),
-            _ => Some(Self::only(Inferred::Datetime)),
+        let allowed = Self::by_moment(&iso_date_time(text)?);
+        Some(if clock.is_empty() { allowed.with(Inferred::Date) } else { allowed })
+    }
+
+    /// For a timestamp that begins with its year.
+    fn by_moment(moment: &Value<'_>) -> Self {
+        let (nanos, coarse, fine) = match *moment {
+            Value::DateTime(nanos) => (nanos, Inferred::Datetime, Inferred::NanoDatetime),
+            Value::Instant(nanos) if calendar(nanos).is_ok() => (nanos, Inferred::Instant, Inferred::NanoInstant),
+            _ => return Self::NONE,
+        };
+
+        // Nanoseconds in 64 bits reach from 1677 to 2262. They are also much quicker to divide.
+        match i64::try_from(nanos) {
+            Ok(nanos) if nanos % i64::from(NANOS_PER_MICRO) == 0 => Self::only(coarse).with(fine),
+            Ok(_) => Self::only(fine),
+            Err(_) if nanos % i128::from(NANOS_PER_MICRO) == 0 => Self::only(coarse),
+            Err(_) => Self::NONE,
         }
+    }
+
+    /// Tries a time of day, and a date in each order of its fields.
+    fn by_exported_time(text: &str) -> Self {
+        if !text.starts_with(|c: char| c.is_ascii_digit()) {
+            return Self::NONE;
+        }
+        if exported::time(text).is_some_and(|time| time.nanosecond() % NANOS_PER_MICRO == 0) {
+            return Self::only(Inferred::Time);
+        }
+
+        let mut allowed = Self::NONE;
+        for (date, datetime) in [
+            (Inferred::Date, Inferred::Datetime),
+            (Inferred::MonthDate, Inferred::MonthDatetime),
+            (Inferred::DayDate, Inferred::DayDatetime),
+        ] {
+            let Some(moment) = exported::moment(text, date.first()) else { continue };
+            let by_moment = Self::by_moment(&date_time_value(moment.local, moment.offset));
+            if date.first() == First::Year {
+                allowed.0 |= by_moment.0;
+            } else if by_moment.contains(Inferred::Datetime) {
+                allowed = allowed.with(datetime);
+            }
+            if !moment.has_clock {
+                allowed = allowed.with(date);
+            }
+        }
+        allowed
     }
 }
 

@@ -38,6 +38,13 @@ pub(super) fn date_time(text: &str) -> Option<(NaiveDateTime, Option<i32>)> {
     cursor.end((local, Some(offset)))
 }
 
+/// An offset from UTC in seconds.
+pub(super) fn offset(text: &str) -> Option<i32> {
+    let mut cursor = Cursor(text);
+    let offset = cursor.offset()?;
+    cursor.end(offset)
+}
+
 /// The text that is still unread.
 struct Cursor<'t>(&'t str);
 
@@ -110,10 +117,11 @@ impl Cursor<'_> {
         Some(fraction * 10u32.pow(missing_digits))
     }
 
-    /// Reads an offset from UTC, in whole seconds.
+    /// Reads an offset from UTC, in whole seconds. Databases also write UTC as a word.
     fn offset(&mut self) -> Option<i32> {
         self.consume(' ');
-        if self.consume('Z') {
+        if let Some(rest) = ["Z", "UTC", "GMT"].iter().find_map(|name| self.0.strip_prefix(name)) {
+            self.0 = rest;
             return Some(0);
         }
 

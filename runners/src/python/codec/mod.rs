@@ -3,10 +3,11 @@
 //! Plain values use Python's own format (`marshal`), to which `tags` adds dates and Decimals. Only keys are parsed:
 //! `key` encodes them as bytes that sort in the same order. `pairs` are the records between steps, and `values` the
 //! records of a shuffle. `pickle` writes rows for an interpreter, and `cells` parses CSV text into typed values.
-//! `number` is its shortcut for usual numbers, `inference` finds the types of CSV columns, and a column's `parser`
-//! combines the three.
+//! `number` is its shortcut for usual numbers, `iso` and `exported` read dates, `inference` finds the types of CSV
+//! columns, and a column's `parser` combines them.
 
 pub(crate) mod cells;
+mod exported;
 pub(crate) mod inference;
 mod iso;
 pub(crate) mod key;

@@ -22,6 +22,7 @@ impl Parser {
         }
 
         spelling.kind = inferred.kind();
+        spelling.first = Some(inferred.first());
         Self { spelling, inferred: Some(inferred) }
     }
 
@@ -41,8 +42,10 @@ impl Parser {
     /// See [`Spelling::example`].
     pub(crate) fn example(&self) -> Value<'static> {
         match self.inferred {
-            Some(Inferred::Datetime) => Value::DateTime(0),
+            Some(Inferred::Datetime | Inferred::MonthDatetime | Inferred::DayDatetime) => Value::DateTime(0),
             Some(Inferred::Instant) => Value::Instant(0),
+            Some(Inferred::NanoDatetime) => Value::DateTime(1),
+            Some(Inferred::NanoInstant) => Value::Instant(1),
             _ => self.spelling.example(),
         }
     }
@@ -120,13 +123,16 @@ mod tests {
 
     const NUMBERS: &str = " ?[-+]?[0-9]{0,21}[.,]?[0-9]{0,4}([eE][-+]?[0-9]{1,3})? ?";
     const TIMESTAMPS: &str =
-        "[0129]{4}-[01][12]-[0-3][01]([T ][012][03]:[0-6]0(:[0-6]0(\\.[01]{1,10})?)?(Z|[-+]02:00)?)?";
+        "[0129]{4}-[01][12]-[0-3][01]([T ][012][03]:[0-6]0(:[0-6]0(\\.[01]{1,10})?)?(Z| UTC|[-+]02:00)?)?";
+    const EXPORTED: &str = "([0-3]?[129]|2026)[-/.]([01]?[12]|OCT)[-/.]([12]2|2026)( 1?[23]:05(:[06]0)?( PM|\\+01)?)?";
 
     proptest! {
         #![proptest_config(ProptestConfig { cases: 2000, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
         #[test]
-        fn allowed_types_parse_their_cells(number in NUMBERS, timestamp in TIMESTAMPS, text in "\\PC{0,14}") {
-            for cell in [number, timestamp, text] {
+        fn allowed_types_parse_their_cells(
+            number in NUMBERS, timestamp in TIMESTAMPS, exported in EXPORTED, text in "\\PC{0,14}",
+        ) {
+            for cell in [number, timestamp, exported, text] {
                 fuzz(cell.as_bytes());
             }
         }
