@@ -16,9 +16,17 @@ from gristmill._client.paths import located
 from gristmill._client.stored import Stored
 from gristmill._codec import arrow
 from gristmill._codec.schemas import INFERRED, OF_TABLE, Column, Columns, StoredField, empty_batch
+from gristmill._codec.tables import missing_column
 from gristmill._operators import each, ends, numbering
 from gristmill._plan.graph import STORED, VALUES, Files, Flow
-from gristmill._plan.inference import Run, needs_inference, reader_of, types_of
+from gristmill._plan.inference import (
+    Run,
+    needs_inference,
+    reader_of,
+    refuse_unclear_dates,
+    types_of,
+)
+from gristmill._plan.json_columns import names_at_start
 from gristmill._plan.nodes import OPEN, ReadFiles, ReadStored, Schema
 from gristmill._plan.schema import Depth, Sources
 
@@ -58,6 +66,8 @@ class Prober(Sources):
         self.optional: dict[Files, Columns] = {}
         # The sources of CSV, with the types that were inferred for them.
         self.typed: dict[Files, Files] = {}
+        # The sources of JSON whose chosen columns have been checked.
+        self.checked: set[Files] = set()
         self.sizes: dict[Stored, dict[int, int]] = {}
 
     def task_sizes(self, stored: Stored) -> dict[int, int]:
@@ -92,6 +102,8 @@ class Prober(Sources):
         files = read.files
         if needs_inference(files):
             return self.with_types(files)
+        if files.name == "json":
+            self.check_json_columns(files)
         if files.name != "parquet" or not names_in_reader(files):
             return files
 
@@ -105,6 +117,33 @@ class Prober(Sources):
             settings["optional_types"] = bytes(arrow.serialised(empty_batch(optional))).hex()
         return replace(files, settings=settings)
 
+    def check_json_columns(self, files: Files) -> None:
+        """Raises KeyError if a reader selects a field that no record has.
+
+        Files that `only_new` leaves out count too, because a night's files may lack a field.
+        """
+        names = list(named_columns(files).columns)
+        if not names or files in self.checked or self.has_pipe(files):
+            return
+
+        self.checked.add(files)
+        if self.is_local and names_at_start(files).issuperset(names):
+            return
+
+        all_fields = ReadFiles(replace(files, settings={**files.settings, "columns": []}))
+        for depth in (Depth.SAMPLE, Depth.ALL):
+            schema = self.schema_of(all_fields, depth)
+            missing = [name for name in names if name not in schema.columns]
+            if not missing:
+                return
+            if schema.is_closed:
+                name = missing[0]
+                advice = (
+                    "if no record needs to have it, read all fields and add "
+                    f"with_column({name!r}, lambda row: row.get({name!r}))"
+                )
+                raise missing_column(name, schema.columns, advice)
+
     def with_types(self, files: Files) -> Files:
         if files in self.typed:
             return self.typed[files]
@@ -117,7 +156,9 @@ class Prober(Sources):
         if self.has_pipe(files):
             raise ValueError(f"cannot infer the types of a pipe, which is read only once; {advice}")
 
-        settings = {**files.settings, "inferred": types_of(files, self.run, self.is_local)}
+        types = types_of(files, self.run, self.is_local)
+        refuse_unclear_dates(types)
+        settings = {**files.settings, "inferred": types}
         self.typed[files] = replace(files, settings=settings)
         return self.typed[files]
 
