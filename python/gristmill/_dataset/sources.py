@@ -15,6 +15,7 @@ from gristmill._codec.tables import distinct_names, is_table, materialised, reco
 from gristmill._connectors import fragments
 from gristmill._connectors.files import OpenFiles
 from gristmill._dataset.arguments import at_least, column_names
+from gristmill._dataset.given_records import records_meant
 from gristmill._dataset.dataset import Dataset, files, skipped_in
 from gristmill._dataset.reading import Filters, Types, filters_of, type_settings
 from gristmill._dataset.result import Detached, Result, written
@@ -22,7 +23,6 @@ from gristmill._operators import each
 from gristmill._plan.graph import VALUES
 from gristmill._plan.nodes import OPEN, Node, ReadDataset, ReadStored
 from gristmill._plan.schema import schema_of_table
-from gristmill._script.user_warnings import warn
 
 if TYPE_CHECKING:
     import pyarrow.dataset as ds
@@ -41,11 +41,11 @@ def read_text(
     """The lines of files, without line endings. Compressed files are detected automatically.
 
     Args:
-        paths: A file, a folder, a glob or the URL of a bucket, or a list of these. Names that begin
-            with `_` or `.` are left out.
+        paths: A file, a folder, a glob or the URL of a bucket, or a list of these. Markers such as
+            `_SUCCESS`, and names that begin with `.`, are left out.
         format: Other records than lines: "whole" for one in each file, "xml:NAME", "nul", "fixed:N"
             or "delimiter:STRING".
-        encoding: Such as "latin-1". UTF-8 and UTF-16 need none.
+        encoding: Such as "latin-1". UTF-8 needs none, nor does UTF-16 with a byte order mark.
 
     Examples:
         >>> gm.read_text("examples/books/*.txt").count()
@@ -121,7 +121,7 @@ def read_json(
     Args:
         paths: As for `read_text`.
         columns: Makes each record a dictionary of only these fields, with `None` for those that it
-            lacks.
+            lacks. A field that no record has is an error.
         encoding: As for `read_text`.
 
     Examples:
@@ -180,7 +180,7 @@ def read_csv(
         null_values: Cells that stand for `None` in any column, such as "NA".
         decimal: The decimal mark of typed numbers.
         thousands: The mark between their groups of digits.
-        separator: By default a comma, a semicolon or a tab, whichever the header has.
+        separator: By default a comma, a semicolon, a tab or `|`, whichever the header has.
         options: Those of `--input-format csv`, such as "header=3,quote=none". With "header=none",
             rows are lists.
         encoding: As for `read_text`.
@@ -335,8 +335,8 @@ def from_list(records: Iterable[T], *, parts: int = 8) -> Dataset[T]:
     consumed one record at a time.
 
     Args:
-        records: Any iterable, or a table of pyarrow, pandas, Polars or DuckDB, whose rows become
-            dictionaries.
+        records: An iterable other than a string, a dictionary of columns, or a table of pyarrow,
+            pandas, Polars or DuckDB. Rows become dictionaries, and a set is sorted.
         parts: At least this many tasks share the records.
 
     Examples:
@@ -354,6 +354,7 @@ def stored_records(records: Iterable[Any], parts: int) -> ReadStored:
     if isinstance(records, Dataset):
         return stored_list(records.collect(), parts)
 
+    records = records_meant(records)
     if is_table(records):
         records = materialised(records)
         batches = libraries.batches_of(records, keeps_rows=True)
@@ -361,12 +362,6 @@ def stored_records(records: Iterable[Any], parts: int) -> ReadStored:
             first = next(batches)
             source = stored.of_batches(itertools.chain([first], batches), parts)
             return ReadStored(source, is_table=True, schema=schema_of_table(first.schema))
-
-    if has_columns(records):
-        warn(
-            "the records of a dictionary are its keys; for a table of these columns, pass "
-            "pyarrow.table(...), and for its items, pass .items()"
-        )
 
     rows = records_of(records)
     if hasattr(rows, "__len__"):
@@ -393,17 +388,6 @@ def stored_list(values: list[Any], parts: int) -> ReadStored:
     if not any(type(value) is dict for value in values):
         source.schema = OPEN
     return ReadStored(source)
-
-
-def has_columns(records: object) -> bool:
-    """Whether this is a dictionary of equally long columns, which looks like a table."""
-    if not isinstance(records, Mapping) or not all(isinstance(name, str) for name in records):
-        return False
-
-    columns = records.values()
-    if not all(isinstance(column, list) or getattr(column, "ndim", 0) for column in columns):
-        return False
-    return len({len(column) for column in columns}) == 1
 
 
 @without_our_frames
