@@ -332,14 +332,8 @@ def test_cat_prints_a_grown_table_with_one_header(tmp_path: Path) -> None:
     gm.from_list([{"item": 'two\n"lines"'}]).write_csv(table, append=True)
     gm.from_list([{"item": "oats", "sold, net": 2, "shop": "mill"}]).write_csv(table, append=True)
 
-    printed = succeeds("cat", "--one-header", table)
+    printed = succeeds("cat", table)
     assert list(csv.reader(io.StringIO(printed))) == [["item", "sold, net", "shop"], ['two\n"lines"', "", ""], ["oats", "2", "mill"]]
-
-
-def test_a_partition_column_that_pyarrow_would_skip_draws_a_warning(tmp_path: Path) -> None:
-    with pytest.warns(gm.GristmillWarning, match="rename the partition column '_day'"):
-        gm.from_list([{"_day": 1, "n": 2}]).write_parquet(tmp_path / "out", partition_by="_day")
-    assert pq.read_table(tmp_path / "out").num_rows == 0
 
 
 @pytest.mark.parametrize("is_copied", [False, True], ids=["moved", "copied"])

@@ -25,17 +25,16 @@ pub(crate) fn command(program: &str) -> Command {
     let folder = Arg::new("folder").value_name("DIR").required(true);
     let folder = folder.value_parser(OsStringValueParser::new().try_map(parse_folder));
     let no_verify = Arg::new("no-verify").long("no-verify").action(ArgAction::SetTrue);
-    let one_header = Arg::new("one-header").long("one-header").action(ArgAction::SetTrue);
     Command::new("cat")
         .about("Print the parts of an output, in order and decompressed")
         .long_about(
             "Print the parts of an output, in order and decompressed\n\n\
-             Parts of CSV are printed with one header, or another where a table has gained columns, and parts of Parquet as JSON Lines. Checks every part against its length and checksum in _SUCCESS. If they differ, cat fails at the end of \
-             that part: do not trust what it has printed.",
+             Parts of CSV are printed with one header, and with empty cells for columns that a table has gained later. \
+             Parts of Parquet are printed as JSON Lines. Checks every part against its length and checksum in _SUCCESS. \
+             If they differ, cat fails at the end of that part: do not trust what it has printed.",
         )
         .arg(folder.value_hint(ValueHint::DirPath).help("Folder or bucket of the output, as given to run -o"))
         .arg(no_verify.help("Do not check the lengths and checksums of the parts"))
-        .arg(one_header.help("If a table of CSV has gained columns, print one header, and empty fields in older rows"))
         .after_help(format!("Example:\n  {program} cat out/ | sort -k2 -nr | head"))
 }
 
@@ -50,7 +49,7 @@ pub(crate) fn cat(matches: &ArgMatches) -> Result<(), Failure> {
     let remote = remote_parts(folder)?;
     let format = manifest.parts.first().and_then(|part| OutputFormat::of_part(&part.name));
     let mut out = Printer::new(stdout::open()?, format);
-    if matches.get_flag("one-header") && format == Some(OutputFormat::Csv) {
+    if format == Some(OutputFormat::Csv) && manifest.parts.len() > 1 {
         out = out.with_header(widest_header(folder, &manifest, &remote)?);
     }
 
