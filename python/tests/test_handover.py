@@ -195,9 +195,10 @@ def map(line):
 def combine(key, words):
     return sorted(words)[-2:]
 def reduce(key, words):
-    return "".join(words)
+    return "".join(sorted(words)[-2:])
 """
     assert run_job(code) == ["k\tbc"]
+    succeeds("check", "python", "job.py", "in.txt")
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,7 @@ from typing import Any, Callable, Iterator, NamedTuple
 
 from gristmill._job_file.job import Job
 from gristmill._job_file.steps import mapper
-from gristmill._task.pairs import combined_values
+from gristmill._task.pairs import combined_items, combined_values
 
 ORDERS: dict[str, Callable[[list[Any]], list[Any]]] = {
     "input": lambda values: values,
@@ -116,11 +116,7 @@ def varied_combine(combine: Any, combining: str, order: str) -> Any:
             if not part:
                 continue
 
-            result = combine(key, part)
-            if hasattr(result, "__next__"):
-                yield from result
-            elif result is not None:
-                yield result
+            yield from combined_items(part, combine(key, part))
 
     def twice(key: Any, values: list[Any]) -> Any:
         result = combine(key, list(values))

@@ -124,25 +124,35 @@ def is_same(value: Any, key: Any) -> bool:
         return False
 
 
+def combined_items(values: list[Any], result: Any) -> Iterable[Any]:
+    """What `combine` has returned or yielded for these values.
+
+    A list or a set has several items, unless the values are such collections themselves.
+    """
+    if result is None:
+        return ()
+    if hasattr(result, "__next__"):
+        return all_detached(result)
+
+    if not isinstance(result, COLLECTIONS):
+        return (result,)
+    if any(isinstance(value, COLLECTIONS) for value in values):
+        return (result,)
+    items: list[Any] = built_in(result)
+    return items
+
+
 def combined_values(key: Any, values: list[Any], result: Any) -> Iterator[Any]:
     """Converts the result of `combine` to values of the key.
 
-    A list or a set has several values, unless the values are such collections themselves. The
-    result may contain bare values, or (key, value) pairs. If the values are themselves pairs, an
-    item is treated as (key, value) only if it consists of the key and another pair.
+    The result may contain bare values, or (key, value) pairs. If the values are themselves pairs,
+    an item is treated as (key, value) only if it consists of the key and another pair.
     """
     if result is None:
         return
 
     values_are_pairs = is_pair(values[0])
-    items: Iterable[Any] = (result,)
-    if hasattr(result, "__next__"):
-        items = all_detached(result)
-    elif isinstance(result, COLLECTIONS):
-        if not any(isinstance(value, COLLECTIONS) for value in values):
-            items = result if isinstance(result, list) else built_in(result)
-
-    for item in items:
+    for item in combined_items(values, result):
         if not is_pair(item):
             yield item
             continue
