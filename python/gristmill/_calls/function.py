@@ -13,6 +13,7 @@ from weakref import WeakKeyDictionary
 from gristmill._calls import row_results
 from gristmill._calls.rates import Rate
 from gristmill._calls.responses import status_of
+from gristmill._codec.array_columns import results_with_arrays
 from gristmill._codec.batches import formatted
 from gristmill._codec.flat_results import items_of
 from gristmill._codec.results import results_of_batch, results_of_group
@@ -152,12 +153,14 @@ class Function(NamedTuple):
         return with_column
 
     def results_of_batch(self, batch: Record, result: Any) -> Records:
-        batch = self.as_received(batch)
+        received = self.as_received(batch)
         if self.method == "map_groups":
-            return results_of_group(self.format, batch, result)
-        if self.saves_rows:
-            return row_results.split(self.format, self.column, batch, result)
-        return results_of_batch(self.format, self.column, batch, result)
+            results = results_of_group(self.format, received, result)
+        elif self.saves_rows:
+            return row_results.split(self.format, self.column, received, result)
+        else:
+            results = results_of_batch(self.format, self.column, received, result)
+        return results_with_arrays(self.format, batch, results)
 
     def results_of_rows(self, batch: Record, results: list[bytes]) -> Records:
         """With `saves_rows`: joins the packed result of each row into the batch's output."""
