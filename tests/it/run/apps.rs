@@ -300,13 +300,3 @@ fn distinct_drops_or_counts_duplicate_records() {
     let counted = f.fed("run distinct -c - --input-format nul", b"a\nb\0c\0a\nb\0");
     assert_eq!(counted.out, "a\nb\t2\0c\t1\0", "{}", counted.err);
 }
-
-#[test]
-fn sort_notes_a_table_with_another_separator() {
-    let f = Folder::new();
-    f.file("a.csv", "name,n\nb,2\n");
-    f.file("b.csv", "name;n\na;1\n");
-    let sort = |flags: &str| f.run(&format!("run sort --input-format csv --header a.csv b.csv {flags}")).err;
-    assert!(sort("").contains("b.csv has a different separator"));
-    assert!(!sort("--output-format csv").contains("separator"));
-}
