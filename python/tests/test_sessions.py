@@ -171,11 +171,11 @@ def test_with_chooses_a_place_for_its_own_thread_or_task() -> None:
         return list(await asyncio.gather(within(), beside()))
 
     found: list[bool] = []
-    with gm.in_process(), pytest.warns(gm.GristmillWarning, match="this thread does not get the place"):
+    with gm.in_process():
         thread = threading.Thread(target=lambda: found.append(is_here()))
         thread.start()
         thread.join()
-    assert found == [False] and asyncio.run(both()) == [True, False]
+    assert found == [True] and asyncio.run(both()) == [True, False]
 
 
 @pytest.mark.each_version

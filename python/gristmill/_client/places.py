@@ -11,13 +11,13 @@ from typing import Iterable, Mapping, NamedTuple, Sequence
 from gristmill._client import argument_types
 from gristmill._client.checkpoints import Checkpoint
 from gristmill._client.cluster import Cluster
+from gristmill._client.errors import UsageError
 from gristmill._client.paths import Path, check_text, located
 from gristmill._client.progress import Progress
 from gristmill._client.session import LOCK, Report, Serve, print_notes, request_to_run, session_for
 from gristmill._client.stream import Stream
 from gristmill._client.user_tracebacks import without_our_frames
 from gristmill._script import context, process
-from gristmill._script.user_warnings import warn
 
 VERSION = "python{}.{}".format(*sys.version_info)
 NESTED = "a function of a job cannot start another job; collect that Dataset first, or join it"
@@ -44,7 +44,8 @@ class Place:
     """Where jobs run. `local`, `in_process` and `connect` return one.
 
     A place applies to all later jobs. In a `with` statement, it applies only within the block: to
-    that thread or asyncio task, and to the Datasets created there, whichever thread runs them.
+    that thread or asyncio task, to the threads and pools that work for the main thread's block, and
+    to the Datasets created there, whichever thread runs them.
 
     Examples:
         >>> with gm.local(threads=1):
@@ -70,6 +71,8 @@ class Place:
         self._was_entered = False
         # Whether the notes of its jobs are dropped.
         self._is_quiet = False
+        # Whether its jobs look for state that nobody has declared. `check` shows its effect.
+        self._watches_state = True
         # The environment variables that a cluster gives to the functions.
         self._variables: dict[str, str] = {}
 
@@ -97,7 +100,7 @@ class Place:
             within = tuple(place for place in within if place is not self)
         WITHIN.set((*within, self))
         self._was_entered = True
-        block = Block(self, threading.current_thread(), earlier=set(threading.enumerate()))
+        block = Block(self, WITHIN.get(), threading.current_thread(), set(threading.enumerate()))
         OPEN.append(block)
         return self
 
@@ -185,12 +188,16 @@ class Block(NamedTuple):
     """A `with` statement that has not ended."""
 
     place: Place
+    # The places of the blocks that enclose it, and its own.
+    within: tuple[Place, ...]
     thread: threading.Thread
     # The threads that were alive when the block was entered.
     earlier: set[threading.Thread]
 
 
 OPEN: list[Block] = []
+# The modules whose threads take work from other threads.
+POOLS = ("concurrent.futures.thread", "multiprocessing.pool")
 # Places selected globally, and places selected within the `with` statements of this thread or
 # asyncio task. The last one wins.
 PLACES: list[Place] = []
@@ -215,20 +222,8 @@ def current(created_within: Iterable[Sequence[Place]] = ()) -> Place:
                 places = candidates
                 break
 
-    is_native_thread = isinstance(thread, threading._DummyThread)
-    entering_threads = {block.thread for block in blocks}
-    has_one_owner = len(entering_threads) == 1
-    if not places and is_native_thread and has_one_owner:
-        # This is a native thread of a library such as DuckDB. Assume that it works on behalf of the
-        # thread that entered the `with` statement.
-        places = [blocks[-1].place]
-
-    is_started_in_block = any(thread not in block.earlier for block in blocks)
-    if not places and is_started_in_block:
-        warn(
-            "this thread does not get the place of the `with` statement that it was started in; "
-            "write `with place:` in the thread too"
-        )
+    if blocks and not places:
+        places = inherited_by(thread, blocks)
 
     places = places or PLACES[-1:]
     if places:
@@ -237,6 +232,35 @@ def current(created_within: Iterable[Sequence[Place]] = ()) -> Place:
     is_attached = os.environ.get("GRISTMILL_IN_PROCESS") == "1"
     place_flags = flags(python=sys.executable)
     return Place(cluster=None, flags_=place_flags, progress=True, is_attached=is_attached)
+
+
+def inherited_by(thread: threading.Thread, blocks: list[Block]) -> Sequence[Place]:
+    """The place of a thread that works for the `with` statement of another thread, if it does.
+
+    Python does not record who has started a thread.
+    """
+    innermost = blocks[-1]
+    is_only_one = all(block.place in innermost.within for block in blocks)
+
+    # Such a thread belongs to a library such as DuckDB.
+    is_native = isinstance(thread, threading._DummyThread)
+    has_one_owner = len({block.thread for block in blocks}) == 1
+    if is_native and has_one_owner:
+        return [innermost.place]
+
+    is_newer = any(thread not in block.earlier for block in blocks)
+    is_of_pool = getattr(getattr(thread, "_target", None), "__module__", None) in POOLS
+    is_of_main = innermost.thread is threading.main_thread()
+    if is_only_one and is_of_main and (is_newer or is_of_pool):
+        return [innermost.place]
+
+    if is_newer:
+        raise UsageError(
+            "this thread began during the `with` statement of another thread or asyncio task, and "
+            "may or may not work for it; write `with place:` in this thread too",
+            code=2,
+        )
+    return []
 
 
 def within() -> tuple[Place, ...]:
