@@ -20,7 +20,6 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
-import cloudpickle
 import gristmill as gm
 import numpy as np
 import pytest
@@ -71,17 +70,6 @@ def test_a_seed_gives_the_same_numbers_everywhere() -> None:
         with place:
             runs.append([*drawn, *drawn, random.random()])
     assert runs[0] == runs[1] == runs[2] and len(set(runs[0])) == 81
-
-
-def test_a_copied_generator_gets_a_warning_if_it_is_drawn_from(monkeypatch: pytest.MonkeyPatch) -> None:
-    own, dice = (
-        np.random.default_rng(),
-        module("dice", "import random\nOWN = random.Random(1)\ndef roll(_): return OWN.random()", monkeypatch),
-    )
-    assert gm.from_list([1]).map(lambda _: own is None).collect() == [False]
-    for draw in (lambda _: own.random(), dice.roll):
-        with pytest.warns(gm.GristmillWarning, match="random numbers repeat"):
-            gm.from_list([1]).map(draw).count()
 
 
 def test_the_settings_of_the_program_arrive(place: str, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -138,34 +126,6 @@ def test_a_module_that_only_functions_import_is_seen_as_it_is_on_disk(monkeypatc
     assert set(numbers) == {1}
     os.replace("older", "late.py")
     assert set(numbers) == {22}
-
-
-def test_a_changed_variable_of_a_module_gets_a_warning_whose_advice_works(monkeypatch: pytest.MonkeyPatch) -> None:
-    code = "LIMITS, model = {'most': 1}, None\ndef load():\n    global model\n    model = 0\n    return model\n"
-    rules = module("rules", code + "def most(_): return LIMITS['most'] + load()", monkeypatch)
-    assert gm.from_list([0]).map(rules.most).collect() == [rules.most(0)]
-    rules.LIMITS["most"] = 2
-    with pytest.warns(gm.GristmillWarning, match=r"rules\.LIMITS.*register_pickle_by_value\(rules\)"):
-        gm.from_list([0]).map(lambda n: rules.most(n)).count()
-    cloudpickle.register_pickle_by_value(rules)
-    try:
-        assert gm.from_list([0]).map(rules.most).collect() == [2]
-    finally:
-        cloudpickle.unregister_pickle_by_value(rules)
-
-
-def test_a_function_that_sees_a_later_value_gets_a_warning() -> None:
-    late = bound = changed = gm.from_list([1, 2, 3])
-    options = {}
-    for unwanted in (1, 2):
-        options["unwanted"] = unwanted
-        late = late.filter(lambda n: n != unwanted).cache()  # noqa: B023
-        changed = changed.filter(lambda n: n != options["unwanted"])
-        bound = bound.filter(lambda n, unwanted=unwanted: n != unwanted)
-    assert bound.collect() == [3]
-    for dataset, name in ((late, "unwanted"), (changed, "options")):
-        with pytest.warns(gm.GristmillWarning, match=f"test_meaning.py, line .*{name}={name}"):
-            assert dataset.collect() == [1, 3]
 
 
 def test_paths_mean_what_they_meant_when_they_were_given(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
@@ -234,8 +194,7 @@ def test_nan_upsets_no_order(parts: int) -> None:
 def test_sums_do_not_join_in_silence() -> None:
     with pytest.raises(TypeError, match=r"map_values\(float\)"):
         gm.from_list([(0, "9")]).sum_by_key().count()
-    with pytest.warns(gm.GristmillWarning, match="operator.add"):
-        assert gm.from_list([(0, [1]), (0, [2])]).sum_by_key().collect() == [(0, [1, 2])]
+    assert gm.from_list([(0, [1]), (0, [2])]).sum_by_key().collect() == [(0, [3])]
 
 
 @pytest.mark.slow
@@ -247,16 +206,16 @@ def test_an_action_computes_each_dataset_once(place: str) -> None:
     assert not set(ids) & set(ids)
 
 
-def test_what_cannot_be_stored_is_computed_twice_with_a_warning() -> None:
+def test_a_dataset_that_is_used_twice_and_cannot_be_stored_is_refused() -> None:
     Path("in").write_text("a b\n")
-    lines = gm.read_text("in").map(str.upper)
-    for shared, use, wanted in [
-        (lines.map(lambda line: (word for word in line.split())), lambda d: d.map(list), ["A", "B"]),
-        (lines, lambda d: d.map(lambda _: gm.input_file()), "in"),
-        (lines, lambda d: d.sample(1), "A B"),
+    for build, use, wanted in [
+        (lambda: gm.read_text("in").map(lambda line: (word for word in line.split())), lambda d: d.map(list), ["a", "b"]),
+        (lambda: gm.read_text("in").map(str.upper), lambda d: d.map(lambda _: gm.input_file()), "in"),
     ]:
-        with pytest.warns(gm.GristmillWarning, match="runs twice"):
-            assert use(shared).union(use(shared)).collect() == [wanted] * 2
+        shared = build()
+        with pytest.raises(gm.TaskError, match="used twice; .* build that Dataset once for each use"):
+            use(shared).union(use(shared)).collect()
+        assert use(build()).union(use(build())).collect() == [wanted] * 2
 
 
 def test_cache_works_as_a_statement() -> None:

@@ -56,7 +56,7 @@ def test_plans_have_only_such_names(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.parametrize("version, advice", [(4, "too old.*install the package"), (plan.VERSION + 1, "newer.*upgrade the cluster")])
 def test_another_release_is_told_what_to_install(version: int, advice: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(plan, "USUAL", version)
+    monkeypatch.setattr(plan, "VERSION", version)
     with pytest.raises(gm.TaskError, match=advice):
         gm.from_list([1]).map(abs).collect()
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import gzip
 import json
 import math
@@ -238,37 +239,31 @@ def test_a_function_that_remembers_gives_the_results_of_a_plain_loop(kind: str) 
 
 @pytest.mark.one_version
 @pytest.mark.parametrize("checkpoint", [None, "kept"])
-def test_state_is_noticed_in_a_call_that_the_task_repeats_after_later_ones(checkpoint: str | None) -> None:
-    """The first record that a helper gets is a heading. The helper fails at it slowly, while the task goes on with later records."""
-    seen: dict[str, int] = {}
+def test_state_is_noticed_if_it_first_changes_after_helpers_have_started(checkpoint: str | None) -> None:
+    os.mkdir("seen")
+    process = until_helped("seen", 2)
+    headings: list[int] = []
 
     def under_heading(n: int) -> int:
-        is_helped = os.path.islink("heading")
-        if n > 0 and not seen:
-            if not is_helped:
-                os.symlink(str(n), "heading")
-                time.sleep(2)
-        elif n == 0 or (is_helped and os.readlink("heading") == str(n)):
-            seen["heading"] = n
-        time.sleep(0.004 if is_helped else 0.1)
-        return seen["heading"]
+        process(n)
+        if n == N - 40:
+            headings.append(n)
+        return len(headings)
 
     with gm.local(threads=2, checkpoint=checkpoint):
-        found = gm.from_list(range(N), parts=1).map(under_heading).collect()
-    second = int(os.readlink("heading"))
-    assert found == [0] * second + [second] * (N - second)
+        assert gm.from_list(range(N), parts=1).map(under_heading).collect() == [0] * (N - 40) + [1] * 40
 
 
 @pytest.mark.one_version
 def test_a_cache_and_a_model_get_helpers() -> None:
     os.mkdir("seen")
-    process, cache, model, is_loaded = until_helped("seen", 3), {}, None, False
+    process, negative, model, is_loaded = until_helped("seen", 3), functools.lru_cache(lambda n: -n), None, False
 
     def cached(n: int) -> int:
         nonlocal model, is_loaded
         if not is_loaded:
             model, is_loaded = {"weights": [1, 2], "process": os.getpid()}, True
-        cache.setdefault(n % 50, -n % 50)
+        negative(n % 50)
         return process(n)
 
     with gm.local(threads=3):
@@ -289,5 +284,5 @@ def test_copies_change_no_result(place: dict[str, Any]) -> None:
         pages = gm.from_list([{"visits": 0}] * N, parts=1).flat_map(lambda page: [page, page])
         assert pages.map(visit).sum() == pages.map(visit).filter(bool).sum() == 3 * N
         assert gm.from_list(range(N), parts=1).map(lambda _: nap(math.nan)).filter(bool).filter(lambda x: x is math.nan).count() == N
-        with pytest.warns(gm.GristmillWarning, match="gets a copy of each record"):
+        with pytest.raises(gm.TaskError, match="gets a copy of each record"):
             pages.limit(1).flat_map(lambda page: [page, page]).map(visit, interpreters=1).sum()

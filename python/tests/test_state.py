@@ -1,4 +1,4 @@
-"""Users declare a function's state and a job's seed. Where they have not, a job warns instead of guessing."""
+"""Users declare a function's state and a job's seed."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ import functools
 import os
 import random
 import time
-import warnings
 from pathlib import Path
 from typing import Any, Callable
 
@@ -51,7 +50,7 @@ def test_a_function_with_state_gives_the_result_of_a_loop(place: str) -> None:
 def test_each_action_starts_with_fresh_state_even_in_a_module(monkeypatch: pytest.MonkeyPatch) -> None:
     Path("counting.py").write_text("import itertools\nnumbers = itertools.count()\ndef number(_): return next(numbers)")
     monkeypatch.syspath_prepend(os.getcwd())
-    numbered = gm.from_list("abc", parts=3).map(__import__("counting").number, stateful=True)
+    numbered = gm.from_list(list("abc"), parts=3).map(__import__("counting").number, stateful=True)
     with gm.local(threads=1):
         assert numbered.collect() == numbered.collect() == [0, 1, 2]
 
@@ -75,27 +74,13 @@ def test_state_rules_out_options_that_divide_calls(options: dict[str, Any]) -> N
         gm.from_list([1]).map_batches(list, stateful=True, **options)
 
 
-@pytest.mark.parametrize(("parts", "seconds"), [(4, 0), pytest.param(1, 0.01, marks=pytest.mark.slow)], ids=["tasks", "helpers"])
-def test_an_undeclared_dictionary_gets_a_warning_that_says_what_to_write(parts: int, seconds: float) -> None:
-    numbers = gm.from_list(NUMBERS * 2, parts=parts)
-    with gm.local(threads=4), pytest.warns(gm.GristmillWarning, match="is_first.* remembers seen .*stateful=True.*stateful=False"):
-        numbers.filter(first_of_each(seconds)).count()
+@pytest.mark.slow
+def test_a_slow_function_with_state_gets_no_helpers() -> None:
+    with gm.local(threads=4):
+        assert gm.from_list(NUMBERS * 2, parts=1).filter(first_of_each(0.005)).count() == 30
 
 
-def test_the_instances_of_a_class_get_the_warning_too() -> None:
-    with gm.local(threads=2), pytest.warns(gm.GristmillWarning, match=r"remembers self\.seen"):
-
-        class Firsts:
-            def __init__(self) -> None:
-                self.seen: set[int] = set()
-
-            def __call__(self, number: int) -> None:
-                self.seen.add(number)
-
-        gm.from_list(NUMBERS).map(Firsts).count()
-
-
-def test_caches_models_and_a_single_task_get_no_warning() -> None:
+def test_caches_and_models_start_no_job_again(capsys: pytest.CaptureFixture[str]) -> None:
     models: dict[str, object] = {}
     settings = None
 
@@ -106,14 +91,10 @@ def test_caches_models_and_a_single_task_get_no_warning() -> None:
         models.setdefault("model", object())
         return number
 
-    with warnings.catch_warnings(), gm.local(threads=2):
-        warnings.simplefilter("error", gm.GristmillWarning)
+    with gm.local(threads=2):
         assert gm.from_list(NUMBERS, parts=4).map(cached).count() == 150
         assert gm.from_list(NUMBERS, parts=4).map(first_of_each(), stateful=False).count() == 150
-
-        # Use one thread. On a loaded machine a second interpreter would take over some calls, and the warning would be right.
-        with gm.local(threads=1):
-            assert gm.from_list(NUMBERS[:40], parts=1).filter(first_of_each()).count() == 30
+    assert "remembers" not in capsys.readouterr().err
 
 
 @pytest.mark.slow

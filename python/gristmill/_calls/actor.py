@@ -4,6 +4,7 @@ it.
 
 from __future__ import annotations
 
+import functools
 import pickle
 import threading
 from itertools import chain
@@ -15,7 +16,6 @@ from gristmill._calls.attempts import Attempts
 from gristmill._calls.awaiting import awaited
 from gristmill._calls.copies import Changes, packed, unpacked
 from gristmill._calls.function import Function
-from gristmill._calls.memory import Memory
 from gristmill._calls.outcomes import (
     MAX_RESULT_BYTES,
     REPLY_BYTES,
@@ -27,6 +27,7 @@ from gristmill._calls.outcomes import (
 )
 from gristmill._calls.runs import call_run
 from gristmill._calls.service import Gate, Service
+from gristmill._calls.watch import Watch
 from gristmill._calls.window import CHANGES_SHARED_OBJECT
 from gristmill._script import context, generators, process
 from gristmill._script.context import Scope
@@ -56,7 +57,6 @@ def actor_of(
         kept.function = function
         kept.seeds = seeds
         kept.changed_shared_object = False
-        kept.memory = None
         kept.service = Service(function, number, count)
         if kept.concurrent:
             kept.concurrent.use(function, kept.service)
@@ -103,13 +103,7 @@ class Actor:
 
             self.concurrent = concurrent.Concurrent(function, self.service, number, count)
         self.call: UserFunction = self.run(self.build)
-        # What the function held at the start, if the user is to be warned of its state.
-        self.memory: Memory | None = None
-        self.next_search = 0
-
-    def search_for_state(self) -> None:
-        self.memory = Memory([self.call])
-        self.next_search = 0
+        self.watch = Watch({}, is_strict=False)
 
     def matches(self, function: Function, instance: str | None) -> bool:
         # Compare the classes too: an edited module is imported again, so its classes are new
@@ -128,7 +122,10 @@ class Actor:
         if not self.function.arguments:
             return self.function.call
         arguments, keywords = self.function.arguments
-        return self.function.call(*arguments, **keywords)
+        if self.function.is_stateful or not process.is_supervised:
+            return self.function.call(*arguments, **keywords)
+        with generators.ignoring_seeds():
+            return self.function.call(*arguments, **keywords)
 
     def release(self) -> None:
         """Closes the actor at the end of a job.
@@ -176,6 +173,7 @@ class Actor:
 
         If the function is not concurrent, the calls are made lazily, as that iterator is consumed.
         """
+        save = functools.partial(self.save_without_state, save)
         if not self.concurrent:
             gate = self.service.gate(piece.lane) if self.function.has_gate else None
             calls = (self.call_serially(item, save, gate) for item in piece.items)
@@ -203,6 +201,11 @@ class Actor:
             done(self.replies(len(calls), outcomes))
 
         self.concurrent.begin(self.call, piece, ended, all_ended)
+
+    def save_without_state(self, save: Save, key: bytes, outcome: Outcome, used: str) -> None:
+        """If a later run reused this call, it would not see the function's state."""
+        if key and not self.watch.evidence():
+            save(key, outcome, used)
 
     def begin_locally(self, piece: Piece, save: Save) -> Callable[[bool], Reply | None]:
         """Like `begin`, for a task in this interpreter.
@@ -339,12 +342,7 @@ class Actor:
                 return
 
     def reply(self, outcomes: list[Outcome], seconds: float) -> Reply:
-        # Search after ever more calls, so that it takes no noticeable time.
-        if self.memory and self.finished_calls >= self.next_search:
-            self.next_search = 2 * self.finished_calls
-            if self.memory.check():
-                self.memory = None
-
+        self.watch.check(is_final=True)
         times = profile.take()
         evidence_of_state = CHANGES_SHARED_OBJECT if self.changed_shared_object else None
         return Reply(outcomes, seconds, times, evidence_of_state, figures.take())

@@ -30,8 +30,8 @@ from gristmill._calls.window import (
     Window,
 )
 from gristmill._codec.batches import Empty
-from gristmill._script.failures import Forwarded, UserError
-from gristmill._script.user_warnings import note, warn
+from gristmill._script.failures import Forwarded, KeepsState, UserError
+from gristmill._script.user_warnings import note
 from gristmill._task import figures, profile
 from gristmill._task.frames import Answer, Site
 from gristmill._task.task import Task
@@ -284,11 +284,13 @@ class Actors(Window):
             from gristmill._calls.actor import actor_of
 
             instance = self.actor_config.instances.get(self.function)
-            local_actors[self.function] = actor_of(
+            actor = actor_of(
                 self.user_function, self.actor_config.seeds, number=0, count=1, instance=instance
             )
+            actor.watch = self.actor_config.watched.of_actor(self.function, actor.call)
+            local_actors[self.function] = actor
             if self.user_function.is_stateful:
-                self.task.cleanups.callback(local_actors[self.function].close)
+                self.task.cleanups.callback(actor.close)
 
         save = functools.partial(tables.save, self.task.streams, tables.NO_TICKET)
         actor = local_actors[self.function]
@@ -310,10 +312,13 @@ class Actors(Window):
 
         pending.outcomes = deque(reply.outcomes)
         if reply.evidence_of_state:
-            warn(
+            self.abandon()
+            error = UserError(
                 f"{profile.name_of(self.user_function.call)} {CHANGES_SHARED_OBJECT}, but "
                 "gets a copy of each record; let it return a new object instead"
             )
+            error.has_record = False
+            raise error
         return True
 
     def choose_run_length(self) -> None:
@@ -326,7 +331,11 @@ class Actors(Window):
     def next_reply(self, pending: Pending, waits: bool) -> Reply | None:
         if self.actor_config.local_actors is not None:
             poll = self.local_polls[pending.number]
-            return poll(waits)
+            try:
+                return poll(waits)
+            except KeepsState:
+                self.abandon()
+                raise
 
         # With a minimum of 0, the program waits briefly for an outcome.
         min_waiting = 0 if waits else 1

@@ -15,6 +15,7 @@ from gristmill._calls.copies import packed_if_exact
 from gristmill._calls.outcomes import MAX_RESULT_BYTES, Outcome
 from gristmill._calls.saved import SavedCalls
 from gristmill._calls.tables import NO_TICKET, Key
+from gristmill._calls.watch import Watch
 from gristmill._script import context
 from gristmill._script.values import PLAIN
 from gristmill._task.writer import Record, Records
@@ -29,11 +30,14 @@ TEXTS = (str, bytes)
 
 
 class DirectCalls:
-    def __init__(self, saved_calls: SavedCalls, attempts: Attempts, is_strict: bool) -> None:
+    def __init__(
+        self, saved_calls: SavedCalls, attempts: Attempts, watch: Watch, is_strict: bool
+    ) -> None:
         """`is_strict` means that a later function could tell a result from its copy."""
         self.is_strict = is_strict
         self.saved_calls = saved_calls
         self.attempts = attempts
+        self.watch = watch
         self.task = saved_calls.task
         self.table = saved_calls.table
 
@@ -112,6 +116,8 @@ class DirectCalls:
         self.saved_calls.count_made(1)
         if not argument:
             return self.saved_calls.note_unsaved()
+        if self.watch.evidence():
+            return
 
         packed_results = []
         for result in results:
@@ -133,7 +139,9 @@ class DirectCalls:
 
         self.saved_calls.count_made(len(self.values))
         streams = self.task.streams
-        tables.write(streams, NO_TICKET, self.table, self.arguments, self.values, self.numbers)
+        # If a later run reused these calls, it would not see the function's state.
+        if not self.watch.evidence():
+            tables.write(streams, NO_TICKET, self.table, self.arguments, self.values, self.numbers)
         self.arguments.clear()
         self.values.clear()
         self.numbers.clear()

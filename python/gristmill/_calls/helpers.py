@@ -8,7 +8,6 @@ save slow calls.
 
 from __future__ import annotations
 
-import functools
 from collections import deque
 from itertools import chain, islice
 from time import perf_counter, process_time
@@ -18,7 +17,6 @@ from gristmill._calls import tables
 from gristmill._calls.attempts import Attempts
 from gristmill._calls.copies import MAX_PARTS, Changes, packed_if_exact, unpacked
 from gristmill._calls.direct import DirectCalls
-from gristmill._calls.memory import Memory
 from gristmill._calls.outcomes import (
     MAX_RESULT_BYTES,
     REPLY_BYTES,
@@ -32,6 +30,7 @@ from gristmill._calls.outcomes import (
     reply_of,
 )
 from gristmill._calls.saved import SavedCalls
+from gristmill._calls.watch import Watch
 from gristmill._calls.window import (
     CHANGES_SHARED_OBJECT,
     PIECE_BYTES,
@@ -42,8 +41,7 @@ from gristmill._calls.window import (
 from gristmill._codec.batches import Empty
 from gristmill._script import context, process
 from gristmill._script.failures import Restart
-from gristmill._script.state import Summary, Watch, changed
-from gristmill._script.user_warnings import note, warn
+from gristmill._script.user_warnings import note
 from gristmill._script.values import IMMUTABLE
 from gristmill._task import figures, profile
 from gristmill._task.frames import TICKET, Answer, Site, Up
@@ -77,8 +75,6 @@ MAX_PAUSE = 0.25
 CLEARLY_SLOW_SECONDS = 0.5
 # The same threshold for the total of several consecutive trials.
 REPEATEDLY_SLOW_SECONDS = 2 * STRETCH_SECONDS
-# After this many seconds of slow trials, the task takes a first summary of the functions' state.
-FIRST_SUMMARY_SECONDS = STRETCH_SECONDS / 5
 # Pieces per helper that may wait to be taken, before the task takes some back.
 WAITING_PER_HELPER = 2
 # With more helpers than this, pieces grow in proportion.
@@ -106,15 +102,10 @@ class Stage(NamedTuple):
     """Adjacent stateless operators, which a helper runs together."""
 
     apply: Callable[[Records], Records]
-    # The functions of the stage, and of the whole task.
     functions: Sequence[UserFunction]
-    all_functions: Sequence[UserFunction]
-    # Whether the user has declared that nothing that the function remembers changes its results.
-    has_only_caches: bool
+    watch: Watch
     # Whether the stage's function has options, which suggests that each call may cost money.
-    # `task_has_options` says whether any function of the task has options.
     has_options: bool
-    task_has_options: bool
     is_batched: bool
     # Whether the stage is the task's first, and whether it is the last. A function before or after
     # the stage could notice that a record or a result was copied, so the other stages need stricter
@@ -124,9 +115,6 @@ class Stage(NamedTuple):
 
 
 class Helpers(Window):
-    # What the functions held when the task began, if the user is to be warned of their state.
-    memory: Memory | None = None
-
     def __init__(
         self,
         task: Task,
@@ -143,7 +131,7 @@ class Helpers(Window):
         self.stage = stage
         self.may_share = may_share
         self.has_shared = False
-        self.has_found_state = False
+        self.watch = stage.watch
         self.stretch_length = 1
         self.pause = STRETCH_SECONDS
         self.next_trial = 0.0
@@ -170,12 +158,6 @@ class Helpers(Window):
         # last call.
         self.min_seconds_to_save = 0.0 if stage.has_options else SAVE_SECONDS
 
-        # The last summary of the variables that the functions can mutate, to detect a function that
-        # keeps state between calls.
-        self.state: Summary | None = None
-        # Whether the task has made a call since it last reused a saved one.
-        self.has_called = False
-
         self.attempts: Attempts | None = None
         self.direct: DirectCalls | None = None
 
@@ -184,25 +166,14 @@ class Helpers(Window):
         self.attempts = attempts
         saved_calls = self.saved_calls
         if saved_calls and saved_calls.is_simple and not attempts.function.skips:
-            self.direct = DirectCalls(saved_calls, attempts, is_strict=not self.stage.is_last)
-
-    @functools.cached_property
-    def watch(self) -> Watch:
-        functions = () if self.stage.has_only_caches else self.stage.functions
-        return Watch(functions, self.stage.all_functions)
+            is_strict = not self.stage.is_last
+            self.direct = DirectCalls(saved_calls, attempts, self.watch, is_strict)
 
     def flush(self) -> None:
         self.drain()
-        if self.memory and not self.has_made_all_calls():
-            self.memory.check()
+        if self.has_shared:
+            self.restart_for(self.watch.evidence(is_final=True))
         self.out.flush()
-
-    def has_made_all_calls(self) -> bool:
-        """Whether no other interpreter, in this job or an earlier one, has made any of them."""
-        description = self.task.description
-        tasks = description.maps if description.stage == "map" else description.parts
-        has_reused = self.saved_calls is not None and self.saved_calls.has_reused
-        return tasks <= 1 and not self.has_shared and not has_reused
 
     def write(self, records: Records) -> None:
         source = iter(records)
@@ -214,7 +185,7 @@ class Helpers(Window):
                 continue
 
             saved_calls = self.saved_calls
-            if not self.may_share and not saved_calls:
+            if not (self.may_share or saved_calls or self.watch.is_strict):
                 all_records = chain((first,), records)
                 return self.out.write(self.stage.apply(all_records))
 
@@ -239,9 +210,12 @@ class Helpers(Window):
         stretch = chain((first,), others)
         if is_trial:
             self.out.write(self.trial(stretch))
-            self.conclude_trial()
         else:
             self.out.write(self.call_locally(stretch))
+
+        self.watch.check_in(self.task)
+        if is_trial:
+            self.conclude_trial()
 
         # Add a nanosecond, so that the divisor is never zero.
         elapsed = perf_counter() - started + 1e-9
@@ -256,7 +230,6 @@ class Helpers(Window):
 
         Saves its calls, unless a trial has shown that they are too fast to be worth saving.
         """
-        self.has_called = True
         if not self.saved_calls or self.is_too_fast_to_save():
             return self.stage.apply(records)
         if self.direct:
@@ -278,7 +251,7 @@ class Helpers(Window):
             return self.stage.apply((record,))
 
         item = Item(data, self.task.scope.file, key)
-        outcome, evidence_of_state = self.call(record, item, state={})
+        outcome, evidence_of_state = self.call(record, item)
         if evidence_of_state:
             self.saved_calls = None
             self.may_share = False
@@ -299,6 +272,12 @@ class Helpers(Window):
         if type(record) is Empty:
             return False
 
+        # Earlier calls may have changed state that the saved call did not see.
+        if self.watch.evidence():
+            self.saved_calls = None
+            self.may_share = False
+            return False
+
         # If records share objects, a call may still change the later ones.
         may_look_ahead = self.aliases is None
         if may_look_ahead and saved_calls.look_ahead(record, source):
@@ -309,34 +288,22 @@ class Helpers(Window):
         if not outcome:
             return False
 
-        # Calls since the last replay may have changed state that the saved call did not see.
-        if self.has_called and not self.stage.has_options:
-            self.has_called = False
-            if self.change_since(self.state):
-                self.saved_calls = None
-                self.may_share = False
-                return False
-
         self.out.write(self.results(outcome))
         return True
 
-    def call(self, record: Record, item: Item, state: Summary) -> tuple[Outcome, str | None]:
-        """Makes a call and saves it. Returns the outcome, and part of a warning message if the call
-        mutated state or shared objects.
-
-        `state` is the state of the functions in the task that owns the record.
+    def call(self, record: Record, item: Item) -> tuple[Outcome, str | None]:
+        """Makes a call and saves it. Returns the outcome, and part of a message if the call mutated
+        state or shared objects.
         """
         if not (item.key or item.shared):
             return self.outcome_of(record, item.file), None
 
         # A later run replays a saved call without running it, so any side effects would be lost.
-        # For a function without options, save the call only if it changed no state.
+        # So a call is saved only if it changed no state, and without options, no record either.
         is_checked = bool(item.key) and not self.stage.has_options
         shared_changes = Changes(record, item.shared)
         watched_parts = ALL_PARTS if is_checked and self.aliases else ()
         record_changes = Changes(record, watched_parts)
-        if is_checked and self.state is None:
-            self.state = self.watch.summary()
 
         file_reads = context.file_reads
         started = perf_counter()
@@ -352,20 +319,11 @@ class Helpers(Window):
         if not item.key or outcome.rest:
             return outcome, evidence_of_state
 
-        is_saved = perf_counter() - started > self.min_seconds_to_save
-        if is_saved and is_checked:
-            before = self.state or {}
-            self.state = self.watch.learn(before, record)
-            if not evidence_of_state:
-                variable = changed(before, self.state) or changed(state, self.state)
-                evidence_of_state = describe_state(variable)
+        if perf_counter() - started <= self.min_seconds_to_save:
+            return outcome, evidence_of_state
 
-            if evidence_of_state or record_changes:
-                is_saved = False
-            else:
-                is_saved = agree(before, self.state)
-
-        if is_saved:
+        evidence_of_state = evidence_of_state or self.watch.evidence()
+        if not (evidence_of_state or record_changes):
             used = tables.FILE if context.file_reads != file_reads else ""
             key = tables.key_after_call(item.key, called_with)
             tables.save(self.task.streams, tables.NO_TICKET, key, outcome, used)
@@ -429,8 +387,6 @@ class Helpers(Window):
     def compute(self, piece: Piece, places: Mapping[int, Place]) -> Reply:
         """Makes the calls of a piece, until one fails or the reply is full."""
         outcomes: list[Outcome] = []
-        # Skip the summary if the functions have no state, as is usual.
-        before = self.watch.summary() if piece.state else None
         evidence_of_state = None
         size = 0
         current = self.task.position.current
@@ -439,14 +395,8 @@ class Helpers(Window):
             place = places.get(id(item))
             place_before = self.move_cursor(place)
             record = unpacked(item.data)
-            outcome, evidence_of_state = self.call(record, item, piece.state)
+            outcome, evidence_of_state = self.call(record, item)
             self.move_cursor(place_before)
-
-            if before is not None and not evidence_of_state:
-                after = self.watch.learn(before, record)
-                evidence_of_state = describe_state(changed(piece.state, after))
-            # Compare the state only for the first call, and again at the end.
-            before = None
 
             outcomes.append(outcome)
             size += sum(map(len, outcome.results))
@@ -459,17 +409,11 @@ class Helpers(Window):
         seconds = perf_counter() - started
         self.task.position.current = current
         times = profile.take()
-        if not evidence_of_state:
-            evidence_of_state = self.change_since(piece.state)
+        evidence_of_state = evidence_of_state or self.watch.evidence(is_final=True)
         return Reply(outcomes, seconds, times, evidence_of_state, figures.take())
 
-    def change_since(self, state: Summary | None) -> str | None:
-        if not state:
-            return None
-        variable = changed(state, self.watch.summary())
-        return describe_state(variable)
-
     def help(self, piece: bytes) -> None:
+        self.task.is_helper = True
         try:
             reply = self.compute(piece_of(piece), places={})
         except Restart:
@@ -536,8 +480,6 @@ class Helpers(Window):
             if answer.interpreters:
                 self.try_to_share(answer.interpreters, sample)
         elif self.slow_trials:
-            if self.state is None and self.slow_seconds > FIRST_SUMMARY_SECONDS:
-                self.state = self.watch.summary()
             return
 
         self.pause = min(2 * self.pause, MAX_PAUSE)
@@ -550,12 +492,10 @@ class Helpers(Window):
         if not can_pack or not self.is_worth_sharing():
             return
 
-        before = self.state
-        self.state = self.watch.summary()
-        variable = changed(before, self.state) if before else None
-        if variable:
+        evidence_of_state = self.watch.evidence(is_final=True)
+        if evidence_of_state:
             self.may_share = False
-            note(f"gives {self.name()} no helpers, because it {describe_state(variable)}")
+            note(f"gives {self.name()} no helpers, because it {evidence_of_state}")
         else:
             self.helper_count = helper_count
 
@@ -604,22 +544,12 @@ class Helpers(Window):
         self.slow_seconds = 0.0
         self.next_trial = max(self.next_trial, perf_counter() + self.pause)
 
-    def handle_evidence_of_state(self, evidence_of_state: str) -> None:
-        """Handles evidence that helpers may have changed the results.
-
-        Restarts the task without helpers. If calls may cost money, it only warns, to avoid
-        repeating them.
-        """
-        self.may_share = False
-        self.has_found_state = True
-        self.memory = None
-        if not self.stage.task_has_options:
+    def restart_for(self, evidence_of_state: str | None) -> None:
+        """Restarts the task without helpers, if they may have changed its results."""
+        if evidence_of_state:
             self.abandon()
+            self.watch.check_in(self.task)
             raise Restart("no_helpers", f"{self.name()} {evidence_of_state}")
-        warn(
-            f"{self.name()} {evidence_of_state}, but other interpreters made some of its "
-            "calls; if that matters, add stateful=True to its method"
-        )
 
     # Sharing records with helpers.
 
@@ -670,10 +600,7 @@ class Helpers(Window):
     def offer(self, pending: Pending) -> None:
         self.has_shared = True
         self.waiting_pieces += 1
-        self.send(Site.HELPERS, pending.number, self.piece_for(pending))
-
-    def piece_for(self, pending: Pending) -> Piece:
-        return Piece(pending.unsaved(), self.state or {})
+        self.send(Site.HELPERS, pending.number, Piece(pending.unsaved()))
 
     def find_pending(self, number: int) -> Pending | None:
         for pending in self.pending:
@@ -703,7 +630,7 @@ class Helpers(Window):
         if answer.kind is Answer.TAKE_BACK:
             pending.outcomes = deque()
             if pending is not self.pending[0]:
-                reply = self.compute(self.piece_for(pending), pending.places)
+                reply = self.compute(Piece(pending.unsaved()), pending.places)
                 self.receive(pending, reply)
         elif answer.kind is Answer.OUTCOMES:
             self.receive(pending, reply_of(answer.payload))
@@ -721,8 +648,7 @@ class Helpers(Window):
         pending.outcomes = deque(reply.outcomes)
         if not reply.outcomes:
             self.refusals += 1
-        if reply.evidence_of_state and not self.has_found_state:
-            self.handle_evidence_of_state(reply.evidence_of_state)
+        self.restart_for(reply.evidence_of_state)
 
         calls = len(reply.outcomes)
         if calls:
@@ -746,34 +672,12 @@ class Helpers(Window):
         """
         record = unpacked(item.data)
         changes = Changes(record, item.shared)
-        state = self.state
         if item.key and not self.is_too_fast_to_save():
-            self.has_called = True
             yield from self.call_and_save(record, item.key)
         else:
             yield from self.call_locally((record,))
 
-        # Saving a call replaces `self.state`, so check for changes now. A later check would miss
-        # the changes that this call made.
-        evidence_of_state = None
         if changes:
-            evidence_of_state = CHANGES_SHARED_OBJECT
-        elif is_last or self.state is not state:
-            evidence_of_state = self.change_since(state)
-
-        if evidence_of_state and not self.has_found_state:
-            self.handle_evidence_of_state(evidence_of_state)
-
-
-def describe_state(variable: str | None) -> str | None:
-    if not variable:
-        return None
-    return f"remembers {variable} from one call to the next"
-
-
-def agree(before: Summary, after: Summary) -> bool:
-    """Whether the variables that both summaries have are the same in both."""
-    for path, text in after.items():
-        if path in before and before[path] != text:
-            return False
-    return True
+            self.restart_for(CHANGES_SHARED_OBJECT)
+        elif is_last:
+            self.restart_for(self.watch.evidence())

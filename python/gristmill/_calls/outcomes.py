@@ -13,7 +13,6 @@ from typing import Callable, Iterator, NamedTuple, Sequence
 
 from gristmill._script.context import Tally
 from gristmill._script.failures import Failure
-from gristmill._script.state import Summary
 from gristmill._task.figures import Incident
 from gristmill._task.writer import Record
 
@@ -98,8 +97,6 @@ class Piece(NamedTuple):
     """Consecutive records of a task."""
 
     items: list[Item]
-    # For helpers: a summary of the function's state in the task, to compare with the helper's own.
-    state: Summary = {}
     # For actors: the id of a concurrency lane. All pieces of one lane together have at most `limit`
     # calls in flight. On one machine it is empty. On a cluster it has the task's number and its
     # units, or with a rate: a number for the task's attempt, its units, and all units.
@@ -109,13 +106,13 @@ class Piece(NamedTuple):
     def packed(self) -> bytes:
         # marshal accepts only plain tuples.
         items = list(map(tuple, self.items))
-        return marshal.dumps((items, self.state, self.lane, self.limit))
+        return marshal.dumps((items, self.lane, self.limit))
 
 
 def piece_of(data: bytes | memoryview) -> Piece:
-    plain_items, state, lane, limit = marshal.loads(data)
+    plain_items, lane, limit = marshal.loads(data)
     items = list(map(Item._make, plain_items))
-    return Piece(items, state, lane, limit)
+    return Piece(items, lane, limit)
 
 
 def gather(

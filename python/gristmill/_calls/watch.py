@@ -1,7 +1,7 @@
 """Watches the functions of a task or an actor for state that the user has not declared.
 
-In a Dataset, such state fails the job, and `_plan/stateful.py` runs it again. In a job file and with
-`in_process`, it only rules out helpers and saved calls.
+In a Dataset, such state fails the job, and `_plan/stateful.py` runs it again. In a job file and
+with `in_process`, it only rules out helpers and saved calls.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from gristmill._script.failures import KeepsState
 from gristmill._script.holdings import Path
 from gristmill._script.memory import Memory
 from gristmill._task import profile
+from gristmill._task.frames import Up
 from gristmill._task.task import Task
 
 # The watches of functions outside of a Dataset's job, by the `id`s of these functions.
@@ -55,6 +56,13 @@ class Watch:
         may_suffice = limit and not (is_final and limit.remaining)
         if not (may_suffice and task.description.number == 0):
             self.check(is_final)
+
+    def end_task(self, task: Task) -> None:
+        if not task.is_helper:
+            self.check_in(task, is_final=True)
+        if self.changes(is_final=False):
+            # No later task may start from this state.
+            task.streams.write(Up.SPENT)
 
 
 def remembers(path: Path) -> str:

@@ -12,6 +12,7 @@ import socket
 import sys
 from typing import Iterator, Mapping
 
+from gristmill._calls import watch
 from gristmill._client.errors import TaskError, failure, raise_as_job_error
 from gristmill._client.session import Serve
 from gristmill._client.user_tracebacks import mark_as_job_failure
@@ -36,6 +37,7 @@ def attached(connection: socket.socket) -> Iterator[tuple[Server, str]]:
     server = Server(streams, raises=True)
     context.TOP_LEVEL_SCOPE.take()
     user_warnings.notes.clear()
+    watch.LENIENT.clear()
     try:
         yield server, folder
     except Closed:
@@ -57,6 +59,7 @@ def attached(connection: socket.socket) -> Iterator[tuple[Server, str]]:
     except UserError as error:
         failed = TaskError(str(error), code=3)
         failed._caused_by = error.caused_by
+        failed._details = error.details
         raise failed from error.__cause__
     except BaseException as error:
         # Ignore a ConnectionError if our socket is closed: the job has just ended. If it is still

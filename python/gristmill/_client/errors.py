@@ -45,9 +45,9 @@ class JobError(Exception):
         """The byte of that file, after decompression, at which a record could not be read."""
         self.advice: list[str] = []
         """The parts of the message that say which options would help."""
-        # The `Action` attribute that caused the failure, and that a retry should turn off, or "".
         # See `UserError.caused_by`.
         self._caused_by = ""
+        self._details: Any = None
 
 
 class UsageError(JobError):
@@ -227,6 +227,7 @@ def failure(report: Mapping[str, Any]) -> BaseException:
         job_error.offset = report["place"]["offset"]
 
     job_error._caused_by = exception.get("caused_by", "")
+    job_error._details = exception.get("details")
     if "traceback" not in exception:
         return job_error
 

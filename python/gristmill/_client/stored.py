@@ -89,6 +89,8 @@ class Stored:
 
         # See `_operators/limits.py`.
         self.has_events = False
+        # Whether each part must be read by one task. See `graph.sampled_from`.
+        self.keeps_tasks = False
         # The folder in each cluster's store. The local folder has the key None.
         self.folders: dict[Cluster | None, str] = {}
 

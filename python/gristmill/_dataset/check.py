@@ -138,6 +138,7 @@ def check(last: Node, limit: int, allows_splits: bool) -> None:
     # Disable the checkpoint, so that each run really calls the functions.
     place = copy.copy(places.current())
     place._checkpoint = None
+    place._watches_state = False
 
     # Suppress output, because every run would repeat the functions' counters and printed text.
     no_stdout = contextlib.redirect_stdout(io.StringIO())

@@ -202,6 +202,12 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
     def _then(self, operation: nodes.Operation) -> Dataset[Any]:
         return Dataset(self._node.then(operation))
 
+    def _random(self, method: str, seed: int | None) -> Dataset[Any]:
+        """Notes on a new Dataset whether other processes would draw other records."""
+        if seed is None:
+            self._node.unseeded_method = method
+        return self
+
     def _transformed(
         self, operator_: Operator, capture: FunctionCapture | None = None
     ) -> Dataset[Any]:
@@ -273,8 +279,8 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         """All items that `f` returns or yields for each record.
 
         Args:
-            f: A function or a class, as for `map`. It returns a list or another iterable, or is a
-                generator.
+            f: A function or a class, as for `map`. It returns a list, a table or another iterable,
+                or is a generator. A string is refused, and so is a dictionary without columns.
             **options: See `Options`.
 
         Examples:
@@ -353,8 +359,8 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         types until a function asks for rows.
 
         Args:
-            f: A function or a class, as for `map`. It may return a batch of any format, and of
-                another length.
+            f: A function or a class, as for `map`. It may return or yield batches of any format,
+                and of another length.
             size: The records in each batch. The last batch of a task may have fewer.
             format: "list", "pyarrow" for a RecordBatch, "pandas" or "polars" for a DataFrame, or
                 "numpy" for a dictionary of arrays.
@@ -566,7 +572,8 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         argument_types.check_number("fraction", fraction)
         if not 0 <= fraction <= 1:
             raise ValueError(f"fraction must be from 0 to 1, not {fraction}")
-        return self._then(nodes.Sample(each.Sample(fraction, seed_or_random(seed))))
+        sampled = self._then(nodes.Sample(each.Sample(fraction, seed_or_random(seed))))
+        return sampled._random("sample", seed)
 
     @without_our_frames
     def random_split(
@@ -587,7 +594,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             seed: The same seed and records give the same parts.
             key: A column, a list of columns, or a function. Records with equal keys are in the same
                 part, which depends only on the key, the seed and the fractions. The sizes are then
-                approximate, and nothing is cached.
+                approximate, and nothing is cached. A part can be split again with the same seed.
 
         Examples:
             >>> train, test = gm.from_list(range(10)).random_split([0.8, 0.2], seed=7)
@@ -596,15 +603,15 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         """
         split_key = key_of(key, "random_split")
         parts = parts_of(self._node, fractions, seed_or_random(seed), split_key)
-        return [Dataset(part) for part in parts]
+        return [Dataset(part)._random("random_split", seed) for part in parts]
 
     @without_our_frames
     def shard(self, n: int, index: int) -> Dataset[T]:
         """One of `n` disjoint shards that together cover all records, as for distributed training.
         Later functions get only that shard.
 
-        All processes must build the same Dataset before this call, so pass a seed to each earlier
-        `sample` and `shuffle`.
+        All processes must build the same Dataset before this call, so it is refused after a
+        `sample`, `shuffle` or `random_split` without a seed.
 
         Args:
             n: The number of shares. Their sizes differ by at most one record for each task.
@@ -618,6 +625,13 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         shard_count = at_least(1, n, "n")
         if shard_index >= shard_count:
             raise ValueError(f"index must be less than n={n}, not {index}")
+
+        method = self._node.unseeded_method
+        if method and shard_count > 1:
+            raise ValueError(
+                f"the shards would overlap, because {method} differs in each process; give it the "
+                f"same seed in all of them, as in {method}(seed=epoch), or call it after shard"
+            )
         return self._then(nodes.Sample(each.Shard(shard_count, shard_index)))
 
     @hidden_from_dict
@@ -948,7 +962,8 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         """
         seed_bytes = str(seed_or_random(seed)).encode()
         digest = hashlib.blake2b(seed_bytes, digest_size=8).digest()
-        return self._then(nodes.Shuffle(int.from_bytes(digest, "little")))
+        shuffled = self._then(nodes.Shuffle(int.from_bytes(digest, "little")))
+        return shuffled._random("shuffle", seed)
 
     @without_our_frames
     def repartition(self, n: int) -> Dataset[T]:
@@ -1264,8 +1279,9 @@ class Grouped(Generic[T]):
         its rows, and must fit in memory.
 
         Args:
-            f: As for `map_batches`, with a group for a batch. A Series of pandas with text labels
-                is one row. With `on_error="skip"`, a group is skipped as a whole.
+            f: As for `map_batches`, with a group for a batch. It may also return one record, such
+                as a tuple, a dictionary of scalars or a Series with text labels. With
+                `on_error="skip"`, a group is skipped as a whole.
             format: As for `map_batches`.
             **options: See `Options`.
 

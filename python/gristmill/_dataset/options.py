@@ -47,9 +47,10 @@ class Options(TypedDict, total=False):
     returns: Any
     """The type of its results, so that it does not depend on their values. It needs pyarrow.
 
-    For `with_column`: a type such as `str` or `list[float]`, or a type of pyarrow. For `map` and
-    similar methods: a dictionary with such a type for each column, or a schema of pyarrow. Both
-    also take a model of pydantic 2.
+    For `with_column`: an annotation such as `str`, `list[float]` or `dict[str, int]`, or a type of
+    pyarrow. For `map` and similar methods: a dictionary with such a type for each column, or a
+    schema of pyarrow. Both also take a dataclass, a TypedDict, a NamedTuple or a model of
+    pydantic 2.
     """
     args: Sequence[Any] | None
     """For a class: the positional arguments with which each interpreter constructs it."""
@@ -120,8 +121,9 @@ class Options(TypedDict, total=False):
     stateful: bool | None
     """Whether a call's result depends on earlier calls, as when the function remembers records.
 
-    With True, one interpreter makes all calls, in order, as a plain loop would. With False, what
-    the function remembers is only a cache.
+    With True, one interpreter makes all calls, in order, as a plain loop would. With False, no
+    result depends on what the function remembers. By default a job watches the function, and starts
+    again as with True if it changes something.
     """
 
 
@@ -257,6 +259,7 @@ def call_of(
     described = function_of(
         method, function, options, known_format("list" if format_ is None else format_), column
     )
+    capture.is_stateful = described.is_stateful
     other_options = options.keys() - {"reads", "returns"}
     has_options = bool(other_options) or described.reads is not None
     is_plain = not (has_options or described.arguments or described.is_async)

@@ -12,16 +12,31 @@ from gristmill._operators.choosing import HASHES
 from gristmill._plan import nodes
 from gristmill._plan.nodes import Key, Node
 
+# It must never change, or users' test data would change. No user would choose the next seed.
+SEED_STEP = 0x9E3779B97F4A7C15
+
 
 def parts_of(whole: Node, fractions: Sequence[float], seed: int, key: Key) -> list[Node]:
     fractions = checked(fractions)
     if key.capture or key.names:
-        return [whole.then(nodes.SplitByKey(key, seed, hashes)) for hashes in hashes_of(fractions)]
+        seed = unused_seed(whole, seed)
+        return [
+            Node(nodes.SplitByKey(key, seed, hashes), (whole,), splits=frozenset([(seed, hashes)]))
+            for hashes in hashes_of(fractions)
+        ]
 
     # All parts read one cache, so they fit together even if a function is random.
     counted = Node(nodes.Counted(), (whole,), is_cached=True)
     numbers = range(len(fractions))
     return [counted.then(nodes.SplitByNumber(fractions, part, seed)) for part in numbers]
+
+
+def unused_seed(whole: Node, seed: int) -> int:
+    """The keys of an earlier split's part have only some of the hashes of that split's seed."""
+    used = {earlier_seed for earlier_seed, _ in whole.splits}
+    while seed in used:
+        seed += SEED_STEP
+    return seed
 
 
 def checked(fractions: Sequence[float]) -> list[float]:

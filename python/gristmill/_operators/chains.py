@@ -13,12 +13,12 @@ from gristmill._calls.actors import ActorConfig, Actors, index_of
 from gristmill._calls.attempts import BY_FUNCTION, Attempts, skip_of, skipped_in
 from gristmill._calls.function import Function
 from gristmill._calls.helpers import Helpers, Stage
-from gristmill._calls.memory import Memory
 from gristmill._calls.released import Journal, RowJournal
 from gristmill._calls.row_actors import RowActors
 from gristmill._calls.saved import Policy, SavedCalls, table_for
 from gristmill._calls.tables import Table
 from gristmill._calls.verdicts import Verdict
+from gristmill._calls.watch import Watch, lenient_watch
 from gristmill._calls.window import Window
 from gristmill._codec.batches import Empty
 from gristmill._operators.base import Each, Operator, fields_needed
@@ -32,9 +32,6 @@ from gristmill._task.frames import Up
 from gristmill._task.shuffle import Grouping
 from gristmill._task.task import Task
 from gristmill._task.writer import Record, Records, UserFunction, Writer
-
-# Only this many tasks of a step search their functions for what they remember.
-SEARCHED_TASKS = 8
 
 
 class Call(Each):
@@ -193,6 +190,10 @@ def fused(operators: Sequence[Each], records: Records) -> Records:
 
 def chained(chain: Chain, task: Task, out: Writer) -> Writer:
     """Builds the chain that writes to `out`, and returns its first link."""
+    if chain.actor_config and process.is_supervised:
+        watch = chain.actor_config.watched.of_tasks
+        task.final_checks.append(functools.partial(watch.end_task, task))
+
     gets_copies = set(positions_of_copies(chain.operators, out))
     for positions in reversed(stages(chain.operators)):
         if positions[-1] + 1 in gets_copies:
@@ -230,6 +231,9 @@ def window_for(
     call = started[0] if isinstance(started[0], Call) else None
     is_stateful = call.function.is_stateful if call else None
     actor_config = chain.actor_config
+    functions = functions_called(started)
+    if actor_config and actor_config.watched.has_stateful(functions):
+        is_stateful = True
 
     saved_calls = None
     if not is_stateful:
@@ -263,23 +267,21 @@ def window_for(
     must_run_alone = bool(task.limit or has_seeds or is_stateful)
     may_share = task.description.shares and not must_run_alone
 
-    stage = stage_of(chain.operators, positions, started)
+    if actor_config and actor_config.watched.undeclared and process.is_supervised:
+        watch = actor_config.watched.of_tasks
+    else:
+        may_have_state = is_stateful is None and (may_share or saved_calls)
+        watch = lenient_watch(functions if may_have_state else ())
+
+    stage = stage_of(chain.operators, positions, started, watch)
     helpers = Helpers(task, next_link, stage, may_share, saved_calls, is_fresh)
     helpers.keeps_tables = started[0].keeps_tables
-    if is_stateful is None and may_warn_of_state(task, actor_config):
-        helpers.memory = Memory(stage.functions)
     if call:
         helpers.complete_skip = call.complete_skip
         helpers.verdict = call.verdict
         helpers.use(call.attempts)
         call.callers = [*call.callers, helpers]
     return helpers
-
-
-def may_warn_of_state(task: Task, actor_config: ActorConfig | None) -> bool:
-    if not (actor_config and actor_config.has_recent_caller and process.is_supervised):
-        return False
-    return task.description.number < SEARCHED_TASKS
 
 
 def functions_called(operators: Sequence[Operator]) -> list[UserFunction]:
@@ -365,16 +367,16 @@ def is_isolated(task: Task, actor_config: ActorConfig, earlier: Sequence[Operato
     return bool(task.description.isolates or actor_config.seeds)
 
 
-def stage_of(operators: Sequence[Operator], positions: list[int], started: list[Each]) -> Stage:
+def stage_of(
+    operators: Sequence[Operator], positions: list[int], started: list[Each], watch: Watch
+) -> Stage:
     earlier = operators[: positions[0]]
     function = started[0].function_with_options
     return Stage(
         functools.partial(fused, started),
         functions_called(started),
-        functions_called(operators),
-        has_only_caches=function is not None and function.is_stateful is False,
+        watch,
         has_options=bool(function),
-        task_has_options=any(operator.function_with_options for operator in operators),
         is_batched=started[0].is_batched,
         is_first=not functions_called(earlier),
         is_last=positions[-1] == len(operators) - 1,

@@ -31,11 +31,12 @@ from gristmill._client.stored import Stored, collecting_classes
 from gristmill._client.stream import Stream
 from gristmill._operators import ends, limits
 from gristmill._operators.base import Operator
-from gristmill._plan import physical
+from gristmill._plan import physical, stateful
 from gristmill._plan.captions import Caption, caption_of
 from gristmill._plan.captures import FunctionCapture, References
 from gristmill._plan.graph import STORED, VALUES, Files, Flow, Step, stored_in
-from gristmill._plan.jobs import jobs_before, read_to_the_end, stored_for_columns
+from gristmill._plan.jobs import jobs_before, read_to_the_end, sampled_from, stored_for_columns
+from gristmill._plan.late_values import settle_variables
 from gristmill._plan.lowering import Lowering
 from gristmill._plan.needs import Needs, needs_of
 from gristmill._plan.nodes import (
@@ -45,6 +46,7 @@ from gristmill._plan.nodes import (
     ReadStored,
     Schema,
     capture_of,
+    captures_of,
     files_of,
     nodes_of,
     reads_files,
@@ -54,6 +56,7 @@ from gristmill._plan.probing import Prober
 from gristmill._plan.saving import Saving, main_function_of, name_in_checkpoint, saving_of
 from gristmill._plan.schema import Depth, Resolver
 from gristmill._script import logs, settings, user_warnings
+from gristmill._script.failures import FilesShareTask, KeepsState, Unstorable
 from gristmill._worker import plan
 
 # Maximum records that `on_error` may skip per job, unless the place sets `skip_bad_records`.
@@ -70,10 +73,8 @@ class Action:
     # The reports of all jobs that contributed to the last result, keyed by `id`. Only reports with
     # counters or skipped records are kept.
     reports: dict[int, Report] = field(default_factory=dict)
-    # Whether to store flows that have several readers, so that they are computed once. `has_shared`
-    # says whether any was stored.
-    shares: bool = True
-    has_shared: bool = False
+    # The functions whose results are stored, because their Dataset is used twice.
+    shared_functions: list[FunctionCapture] = field(default_factory=list)
     # Whether one task may read several small files.
     joins_files: bool = True
     # Whether jobs with a limit run their tasks sequentially.
@@ -120,20 +121,50 @@ class Action:
         """
         refuse_nesting()
         with LOCK:
-            while True:
-                try:
-                    return self.run_all(last, sink, output, take)
-                except JobError as error:
-                    is_caused_by_sharing = error._caused_by == "shares" and self.has_shared
-                    if is_caused_by_sharing and self.shares:
-                        self.shares = False
-                    elif error._caused_by == "joins_files" and self.joins_files:
-                        self.joins_files = False
-                    elif doubts_keys(error) and not self.inspects_keys and self.may_add_jobs(last):
-                        print("gristmill: repeating the job, to inspect its keys", file=sys.stderr)
-                        self.inspects_keys = True
-                    else:
-                        raise
+            settle_variables(last)
+            captures = [
+                capture for node in nodes_of(last) for capture in captures_of(node.operation)
+            ]
+            try:
+                return self.run_until_settled(last, sink, output, take)
+            finally:
+                if self.place._is_attached:
+                    # The functions may have changed their own variables.
+                    for capture in captures:
+                        capture.remember()
+                else:
+                    stateful.renew_generators(captures)
+
+    def run_until_settled(
+        self, last: Node, sink: tuple[Operator, ...], output: list[str] | None, take: int | None
+    ) -> Stored:
+        """Starts again whenever a job fails only because of how it was planned."""
+        while True:
+            stateful.run_in_one_task(last)
+            try:
+                return self.run_all(last, sink, output, take)
+            except JobError as error:
+                cause = error._caused_by
+                if cause == KeepsState.caused_by:
+                    stateful.declare_found_state(last, self.capture, error._details)
+                elif cause == FilesShareTask.caused_by and self.joins_files:
+                    self.joins_files = False
+                elif doubts_keys(error) and not self.inspects_keys and self.may_add_jobs(last):
+                    self.inspects_keys = True
+                else:
+                    if cause == Unstorable.caused_by:
+                        self.explain_storing(last, error)
+                    raise
+
+    def explain_storing(self, last: Node, error: JobError) -> None:
+        """Adds to an error why the job has stored records, if the user has not asked for that."""
+        reasons = stateful.reasons_for_storing(last)
+        for capture in self.shared_functions[:1]:
+            reasons.append(
+                f"the results of {capture.name} are stored, because their Dataset is used twice; "
+                "if the function may run twice, build that Dataset once for each use"
+            )
+        error.args = ("\n".join([str(error), *reasons]),)
 
     def run_all(
         self, last: Node, sink: tuple[Operator, ...], output: list[str] | None, take: int | None
@@ -147,7 +178,8 @@ class Action:
         for_columns = stored_for_columns(last, resolver.unresolved) | resolver.to_inspect
         if for_columns and not self.may_add_jobs(last):
             for_columns = set()
-        waiting = jobs_before(last, self.shares, for_columns)[::-1]
+        waiting = jobs_before(last, for_columns)[::-1]
+        sampled = sampled_from(list(nodes_of(last)))
 
         # The nodes that are stored only for this action.
         borrowed: dict[Node, ReadStored] = {}
@@ -160,8 +192,11 @@ class Action:
             elif isinstance(node.operation, Counted):
                 stored = stored_in(flow) or self.run_job(flow, (STORED,), output=None, take=None)
             else:
-                self.has_shared |= not (node.is_cached or node in for_columns)
-                stored = self.run_job(flow, (STORED,), output=None, take=None)
+                if not (node.is_cached or node in for_columns):
+                    self.shared_functions += captures_of(node.operation)
+                keeps_tasks = node in sampled and not node.is_cached
+                stored = self.run_job(flow, (STORED,), None, take=None, keeps_tasks=keeps_tasks)
+                stored.keeps_tasks = keeps_tasks
 
             stored.table_versions = table_versions
             read = ReadStored(stored, is_table=flow.is_table)
@@ -251,14 +286,17 @@ class Action:
             stored = self.run_job(flow, sink, output=None, take=take)
         except (DataError, TaskError) as error:
             ran_in_parallel = is_locally_parallel and not self.is_serial
+            # If the first task finds enough records, a function's state does not matter.
+            is_state = error._caused_by == KeepsState.caused_by
             has_known_cause = error._caused_by or error.__cause__
-            if has_known_cause or not ran_in_parallel:
+            if not ran_in_parallel or (has_known_cause and not is_state):
                 raise
-            print(
-                "gristmill: repeating the job with one thread, "
-                f"because its error may lie beyond {take} records: {error}",
-                file=sys.stderr,
-            )
+            if not is_state:
+                print(
+                    "gristmill: repeating the job with one thread, "
+                    f"because its error may lie beyond {take} records: {error}",
+                    file=sys.stderr,
+                )
             self.is_serial = True
             stored = self.run_job(flow, sink, output=None, take=take)
 
@@ -277,10 +315,11 @@ class Action:
         output: list[str] | None,
         take: int | None,
         streams: bool = False,
+        keeps_tasks: bool = False,
     ) -> Stored:
         cluster = self.place._checked()
-        planner = self.planner_for(flow, sink)
-        self.has_shared |= planner.has_shared
+        planner = self.planner_for(flow, sink, keeps_tasks)
+        self.shared_functions += planner.shared_functions
         caption = caption_of(planner, flow, self.place._name) if cluster else None
 
         if output:
@@ -316,8 +355,6 @@ class Action:
             )
 
         self.job = report.get("job")
-        self.warn_about_repeats(planner)
-
         if stream:
             stream.complete = functools.partial(self.complete, saving, arguments, folder)
             return stream
@@ -327,34 +364,20 @@ class Action:
         self.complete(saving, arguments, folder, stored, final_report)
         return stored
 
-    def planner_for(self, flow: Flow, sink: tuple[Operator, ...]) -> Planner:
+    def planner_for(self, flow: Flow, sink: tuple[Operator, ...], keeps_tasks: bool) -> Planner:
         checkpoint = self.place._checkpoint
         if not checkpoint:
-            return Planner(flow, sink, self.shares)
+            return Planner(flow, sink, Keying.NONE, keeps_tasks)
 
-        planner = Planner(flow, sink, self.shares, Keying.FIELDS)
+        planner = Planner(flow, sink, Keying.FIELDS, keeps_tasks)
         if checkpoint.has_earlier_calls(main_function_of(planner)):
-            return Planner(flow, sink, self.shares, Keying.ROWS)
+            return Planner(flow, sink, Keying.ROWS, keeps_tasks)
         return planner
 
     def can_stream(self, cluster: Cluster | None) -> bool:
         if self.place._is_attached:
             return False
         return cluster is None or cluster.can_stream()
-
-    def warn_about_repeats(self, planner: Planner) -> None:
-        if self.shares:
-            reason = "a sample reads its records"
-            advice = "call cache() on that Dataset"
-        else:
-            reason = "its records cannot be stored"
-            advice = "let it return values that can be pickled, and call input_file in it"
-
-        for capture in planner.repeated:
-            user_warnings.warn(
-                f"{capture.name} runs twice for each record, "
-                f"because its Dataset is used twice and {reason}; to run it once, {advice}"
-            )
 
     def add_inputs(
         self, planner: Planner, cluster: Cluster | None, needed_classes: dict[str, type]
@@ -449,8 +472,6 @@ class Action:
     ) -> tuple[Report, Saving | None]:
         place = self.place
         functions_with_options = planner.functions_with_options()
-        for capture in planner.functions:
-            capture.check()
         for function in functions_with_options:
             named_files.check(function.depends_on)
 
@@ -477,6 +498,8 @@ class Action:
             most_tasks=needs.tasks,
             instances=planner.instances,
         )
+        if place._watches_state:
+            fields["watched"] = stateful.watched(planner, captures, place._is_attached)
         if saving:
             retries_failed = saving.settings["retries_failed"]
             fields.update(identities=saving.call_identities, retries_failed=retries_failed)
@@ -520,17 +543,10 @@ class Action:
             step_concurrency=needs.concurrency,
         )
         is_serial = self.is_serial and take is not None
-        try:
-            report = self.ship(
-                fields, references, needed_classes, [*plan_flags, *arguments], is_serial, stream
-            )
-            return report, saving
-        finally:
-            # With `in_process`, the functions may have changed their own captured variables. Record
-            # the new values, to avoid a false warning.
-            if place._is_attached:
-                for capture in planner.functions:
-                    capture.remember()
+        report = self.ship(
+            fields, references, needed_classes, [*plan_flags, *arguments], is_serial, stream
+        )
+        return report, saving
 
     def ship(
         self,
@@ -543,7 +559,7 @@ class Action:
     ) -> Report:
         """Sends a plan to the interpreters of the action's place, and runs the job."""
         # Imported lazily: a job's interpreter may import this module, and lacks cloudpickle.
-        from gristmill._plan import shipping
+        from gristmill._plan import sent_values, shipping
 
         # Writing a plan deletes other plans' large values from the same folder. So use the folder
         # of a session that has no running stream.
@@ -567,24 +583,22 @@ class Action:
             sends_argv = not place._cluster or "argv" in references.names
             argv = sys.argv if sends_argv else [""]
             recursion_limit = sys.getrecursionlimit()
+            values = sent_values.values_read(references)
+            if place._cluster:
+                values = sent_values.changed_by_program(values)
             caller = plan.Caller(
                 tuple(process) if process else None,
                 argv,
                 settings.changed(),
                 user_warnings.filters(),
                 recursion_limit,
-                references.checksums(),
+                {"sent": list(map(tuple, values))},
                 logs.levels(),
             )
-            has_shares = any(word.startswith("--step-concurrency=") for word in arguments)
-            version = plan.version_for(fields["chains"], has_shares)
-            if "identities" in fields:
-                version = max(version, plan.IDENTITIES)
-            large_files = shipping.write(
-                path, version, caller, fields, needed_classes, references.roots
-            )
+            large_files = shipping.write(path, caller, fields, needed_classes, references.roots)
             # A resident interpreter may still hold what it has read from a file of `depends_on`.
-            file_changes = named_files.change_count
+            # It may also hold the state that has failed a job.
+            changes = named_files.change_count, stateful.found_count
             if not place._cluster:
                 # Further modules need no new interpreters.
                 surroundings = process and process._replace(other_modules={})
@@ -592,7 +606,7 @@ class Action:
                 local_flags = flags(sandbox="off", attempts=1, timeout=0, resident=True)
                 return place._run(
                     [*local_flags, *arguments, path],
-                    state=(surroundings, caller.settings, file_changes),
+                    state=(surroundings, caller.settings, changes),
                     is_serial=is_serial,
                     stream=stream,
                 )
@@ -600,7 +614,7 @@ class Action:
             modules = shared().path("modules")
             cleanups.callback(shutil.rmtree, modules, ignore_errors=True)
             shipping.link_modules(modules)
-            state = shipping.pickled((place._cluster.folder, caller.settings, file_changes))
+            state = shipping.pickled((place._cluster.folder, caller.settings, changes))
             state_digest = hashlib.sha1(state).hexdigest()
             cluster_flags = flags(file=large_files, modules=modules, warm=state_digest)
             return place._run([*cluster_flags, *arguments, path], stream=stream)

@@ -4,17 +4,18 @@ and random generators.
 
 from __future__ import annotations
 
-import functools
 import inspect
+import itertools
 import os
 import re
 import sys
 import types
-from typing import Any, Callable, Iterable
+from typing import Any, Iterable, Tuple
 
 from gristmill._plan.class_arguments import check_class
 from gristmill._script import generators
 from gristmill._script.bytecode import cells_of, is_imported, names_in, operands
+from gristmill._script.holdings import ABSENT, Path, Variable, is_special
 from gristmill._script.modules import is_installed
 from gristmill._script.references import (
     WRAPPED,
@@ -23,12 +24,12 @@ from gristmill._script.references import (
     Visitor,
     attributes_of,
     is_module,
+    is_user_class,
     is_user_function,
     module_variables,
 )
-from gristmill._script.user_warnings import warn
-from gristmill._script.values import PLAIN
-from gristmill._script.variables import COLLECTIONS, checksum, outline
+from gristmill._script.values import IMMUTABLE
+from gristmill._script.variables import COLLECTIONS, outline
 from gristmill._task import profile
 
 # A collection with more items is not searched for functions.
@@ -41,6 +42,10 @@ AWAIT = (
 )
 # The names of calls such as `random.seed`, `set_seed` and `seed_everything`.
 SEEDS = re.compile(r"(\w+_)?seed|seed_\w+")
+NUMBERS = itertools.count()
+
+# A call that is being made: its caller's code, and the offset in that.
+Site = Tuple[types.CodeType, int]
 
 
 def is_imported_anew(module: types.ModuleType) -> bool:
@@ -72,17 +77,46 @@ def is_by_name(value: Any) -> bool:
     return found is value
 
 
+class Captured(Variable):
+    """A variable that a function reads, with the value that it has now."""
+
+    def __init__(self, holder: Any, name: str, label: str) -> None:
+        super().__init__(holder, name, Path(label, name))
+        self.label = label
+        self.key = (id(holder), name)
+        self.old_outline: object = None
+
+    def has_changed_in_place(self) -> bool:
+        return bool(outline(self.old) != self.old_outline)
+
+    def has_changed(self) -> bool:
+        new = self.value()
+        if new is self.old:
+            return self.has_changed_in_place()
+        if new is ABSENT:
+            return True
+        if type(new) in IMMUTABLE or type(new) in COLLECTIONS:
+            return bool(outline(new) != self.old_outline)
+        return True
+
+    def is_redefined(self) -> bool:
+        """Whether a function or a class was defined again, as when a notebook's cell was edited."""
+        names = {getattr(value, "__qualname__", None) for value in (self.old, self.value())}
+        return isinstance(self.old, (type, types.FunctionType)) and names == {self.name}
+
+
 class References(Visitor[bool]):
     """The context of a value says whether other interpreters import it by name."""
 
     def __init__(self, functions: Iterable[Any]) -> None:
         super().__init__()
-        # The variables that are pickled with the functions. Each entry is a name and a function
-        # that returns the current value.
-        self.captured: list[tuple[str, Callable[[], Any]]] = []
-        # The variables of the user's modules that the functions read, and those that they assign.
-        self.read: dict[tuple[str, str], types.ModuleType] = {}
-        self.assigned: set[tuple[str, str]] = set()
+        # The variables that are pickled with the functions.
+        self.captured: list[Captured] = []
+        # What the functions read of the user's modules: the module or class, by the name of the
+        # module, of the class if any, and of the variable.
+        self.read: dict[tuple[str, str, str], Any] = {}
+        # The names of the variables and attributes that they assign.
+        self.assigned: set[str] = set()
 
         # The modules whose global random generators the functions use.
         self.generators: set[str] = set()
@@ -104,8 +138,11 @@ class References(Visitor[bool]):
         if kind is Kind.MODULE_VARIABLE and not is_module(value):
             if not is_imported_anew(owner):
                 return None
-            self.read[owner.__name__, name] = owner
+            self.read[owner.__name__, "", name] = owner
             return True
+
+        if kind is Kind.ATTRIBUTE and is_class_variable(reference):
+            self.read[owner.__module__, owner.__qualname__, name] = owner
 
         if kind in (Kind.CELL, Kind.GLOBAL) and is_user_function(owner):
             self.add_variable(reference, is_named=context)
@@ -120,20 +157,16 @@ class References(Visitor[bool]):
         module = namespace.get("__name__", "")
         if is_named and module in sys.modules:
             if kind is Kind.GLOBAL:
-                self.read[module, name] = sys.modules[module]
+                self.read[module, "", name] = sys.modules[module]
         elif kind is Kind.GLOBAL:
-            read_global = functools.partial(namespace.get, name)
-            self.captured.append((name, read_global))
+            self.captured.append(Captured(namespace, name, name))
         else:
             cell = dict(cells_of(function))[name]
-            read_cell = functools.partial(getattr, cell, "cell_contents", None)
-            self.captured.append((name, read_cell))
+            self.captured.append(Captured(cell, name, name))
 
     def enter(self, value: Any, context: bool) -> bool:
         if type(value) is types.FunctionType and is_user_function(value):
-            module = value.__globals__.get("__name__", "")
-            for name in operands(value.__code__, "STORE_GLOBAL"):
-                self.assigned.add((module, name))
+            self.assigned.update(operands(value.__code__, "STORE_GLOBAL", "STORE_ATTR"))
             self.names |= names_in(value.__code__)
         elif is_module(value) and value.__name__ in generators.SHARED:
             self.generators.add(value.__name__)
@@ -145,21 +178,13 @@ class References(Visitor[bool]):
         size: int = container.__len__(collection)
         return size if size <= MAX_ITEMS else 0
 
-    def checksums(self) -> dict[tuple[str, str], int]:
-        """Checksums of the module variables that the functions read.
-
-        Variables that they assign, such as a loaded model, are excluded.
-        """
-        code_types = (types.FunctionType, types.ModuleType)
-        checksums = {}
-        for key, module in self.read.items():
-            _, name = key
-            if key in self.assigned or name.startswith("__"):
-                continue
-            value = vars(module).get(name)
-            if type(value) not in code_types:
-                checksums[key] = checksum(module, name)
-        return checksums
+    def variables(self) -> list[Captured]:
+        """All variables that the functions read, but for those of classes."""
+        variables = list(self.captured)
+        for (module, cls, name), owner in self.read.items():
+            if not cls:
+                variables.append(Captured(vars(owner), name, f"{module}.{name}"))
+        return variables
 
     def seeds(self, declared: int | None) -> dict[str, int]:
         """The seed of each global random generator that the functions may use.
@@ -182,6 +207,15 @@ class References(Visitor[bool]):
             fraction = generators.shared(name).random()
             seeds[name] = int(fraction * SEED_RANGE)
         return seeds
+
+
+def is_class_variable(reference: Reference) -> bool:
+    """Whether an attribute is data of a class that other interpreters import."""
+    _, name, value, owner = reference
+    if not isinstance(owner, type) or not is_user_class(owner) or not is_by_name(owner):
+        return False
+    is_member = hasattr(type(value), "__get__") or isinstance(value, (type, owner))
+    return not (is_member or is_special(name) or name == "_abc_impl")
 
 
 def may_have_seeded() -> bool:
@@ -237,44 +271,35 @@ class FunctionCapture:
         self.function = function
         file = os.path.basename(frame.f_code.co_filename)
         self.name = f"the function of {method} ({file}, line {frame.f_lineno})"
+        self.sites = sites_of(frame)
+        # Identifies it to the interpreters of a job.
+        self.number = next(NUMBERS)
+        # As the user has declared it, or True once a job has found `found_state`.
+        self.is_stateful: bool | None = None
+        self.found_state = ""
         self.remember()
 
     def remember(self) -> None:
-        values = []
-        for name, read in References([self.function]).captured:
-            value = read()
-            values.append((name, read, identity(value), outline(value)))
-        self.values = values
+        references = References([self.function])
+        self.assigned = references.assigned
+        self.variables = references.variables()
+        for variable in self.variables:
+            variable.old_outline = outline(variable.old)
 
-    def check(self) -> None:
-        """Warns if a captured variable, such as a loop variable, has changed since the function was
-        passed to its method.
-        """
-        for name, read, old_identity, old_outline in self.values:
-            value = read()
-            if identity(value) is not old_identity or outline(value) != old_outline:
-                warn(
-                    f"{name} has changed since {self.name} captured it, "
-                    "and the function gets its latest value; to keep the value of that moment, "
-                    f"as in a loop, write lambda record, {name}={name}: ..., "
-                    "with a copy if you change it in place"
-                )
-                return
+
+def sites_of(frame: types.FrameType | None) -> list[Site]:
+    """The calls of the user's code that lead to a frame."""
+    sites = []
+    while frame:
+        if not is_installed(frame.f_globals.get("__name__")):
+            sites.append((frame.f_code, frame.f_lasti))
+        frame = frame.f_back
+    return sites
 
 
 def is_package_frame(frame: types.FrameType) -> bool:
     module: str = frame.f_globals.get("__name__", "")
     return module.startswith("gristmill.")
-
-
-def identity(value: Any) -> Any:
-    """The object whose identity is compared.
-
-    None for plain values and collections, for which comparing `outline` is enough.
-    """
-    if type(value) in PLAIN or type(value) in COLLECTIONS:
-        return None
-    return value
 
 
 def is_async(function: Any) -> bool:

@@ -18,7 +18,7 @@ from gristmill._plan.schema import Resolver, Sources
 
 def explained(last: Node) -> str:
     lowering = Lowering(Resolver(Sources()), read_to_the_end=())
-    earlier = jobs_before(last, shares=True, others=stored_for_columns(last))
+    earlier = jobs_before(last, others=stored_for_columns(last))
     stored: dict[Node, ReadStored] = {}
     jobs = []
     for node in earlier:
@@ -38,7 +38,7 @@ def explained(last: Node) -> str:
 
 
 def lines(last: Flow) -> Iterator[str]:
-    planner = Planner(last, (STORED,), shares=True)
+    planner = Planner(last, (STORED,))
     labels = labels_of(last)
     # The names of the functions that get rows of tables, by `id` of their operator.
     on_tables = {

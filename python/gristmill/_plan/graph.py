@@ -136,7 +136,7 @@ def flows_of(last: Flow) -> Iterator[Flow]:
 def sampled_from(flows: list[Flow]) -> set[Flow]:
     """The flows that feed a sample without a shuffle in between.
 
-    They must not be stored: a sample is seeded per task, and storing would change the tasks.
+    A sample is seeded per task. So if such a flow is stored, each task's part stays one task.
     """
     found: set[Flow] = set()
     for flow in reversed(flows):

@@ -28,20 +28,18 @@ from gristmill._plan.nodes import (
 from gristmill._plan.schema import makes_new_records, schema_of_new_records
 
 
-def jobs_before(last: Node, shares: bool, others: Container[Node] = ()) -> list[Node]:
+def jobs_before(last: Node, others: Container[Node] = ()) -> list[Node]:
     """The nodes that must be stored before `last` runs: caches, limits, records to number, the
-    `others`, and with `shares`, nodes that several jobs need.
+    `others`, and nodes that several jobs need.
     """
     nodes = list(nodes_of(last))
-    sampled = sampled_from(nodes)
     jobs = []
     # The jobs that read each node. None is the job of the action itself.
     readers: dict[Node, set[Node | None]] = {last: {None}}
     for node in reversed(nodes):
         reading_jobs = readers.pop(node)
         is_computed = node.operation.is_shuffle or capture_of(node.operation)
-        may_store = shares and node not in sampled
-        is_shared = may_store and is_computed and len(reading_jobs) > 1
+        is_shared = is_computed and len(reading_jobs) > 1
         needs_job = isinstance(node.operation, (Head, Counted))
         if node.is_cached or is_shared or needs_job or node in others:
             jobs.append(node)
@@ -126,7 +124,7 @@ def input_that_needs_columns(node: Node) -> Node | None:
 def sampled_from(nodes: list[Node]) -> set[Node]:
     """The nodes that feed a sample without a shuffle or a cache in between.
 
-    They must not be stored: a sample is seeded per task, and storing would change the tasks.
+    See `graph.sampled_from`.
     """
     found: set[Node] = set()
     for node in reversed(nodes):

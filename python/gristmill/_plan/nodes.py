@@ -364,6 +364,21 @@ class Node:
     is_cached: bool = False
     # The places of the `with` statements that were active when the node was created.
     created_within: tuple[places.Place, ...] = field(default_factory=places.within)
+    # The method that has chosen or ordered its records with a seed of this process, if any.
+    unseeded_method: str = ""
+    # The seed and the hashes of each split by key that all of its records have passed.
+    splits: frozenset[tuple[int, range]] = frozenset()
+
+    def __post_init__(self) -> None:
+        """Inherits these facts, because a cache forgets its inputs."""
+        for input_ in self.inputs:
+            self.unseeded_method = self.unseeded_method or input_.unseeded_method
+
+        splits = [input_.splits for input_ in self.inputs]
+        if isinstance(self.operation, Union):
+            self.splits = frozenset.intersection(*splits)
+        else:
+            self.splits = self.splits.union(*splits)
 
     def then(self, operation: Operation) -> Node:
         # A function with state has to see all records, in order.
@@ -409,6 +424,11 @@ def capture_of(operation: Operation) -> FunctionCapture | None:
     if isinstance(operation, (Sort, Distinct, GroupKeys, SplitByKey)):
         return operation.key.capture
     return None
+
+
+def captures_of(operation: Operation) -> list[FunctionCapture]:
+    second = operation.reduce_capture if isinstance(operation, ByKey) else None
+    return [capture for capture in (capture_of(operation), second) if capture]
 
 
 def files_of(last: Node) -> list[Files]:

@@ -170,11 +170,15 @@ def description_of(join: JoinRows) -> physical.Join:
 
 class Planner:
     def __init__(
-        self, last: Flow, sink: tuple[Operator, ...], shares: bool, keying: Keying = Keying.NONE
+        self,
+        last: Flow,
+        sink: tuple[Operator, ...],
+        keying: Keying = Keying.NONE,
+        keeps_tasks: bool = False,
     ) -> None:
         """Plans the job that passes the records of a flow through `sink` to its output.
 
-        Without `shares`, a flow's functions run once for each of its readers.
+        With `keeps_tasks`, the output has a part for each task in which a sample would run.
         """
         self.keying = keying
         flows = list(flows_of(last))
@@ -184,12 +188,14 @@ class Planner:
         sampled = sampled_from(flows)
         self.functions = [flow.capture for flow in flows if flow.capture]
 
-        # The capabilities that each function requires, by `id` of the function.
+        # The capabilities and the capture of each function with options, by its `id`.
         self.requires: dict[int, tuple[str, ...]] = {}
+        self.captures: dict[int, FunctionCapture | None] = {}
         for flow in flows:
             for operator in flow.operators:
                 if operator.function_with_options:
                     self.requires[id(operator.function_with_options)] = flow.requires
+                    self.captures[id(operator.function_with_options)] = flow.capture
 
         # The flows that feed a shuffle or a union.
         self.shuffled: set[Flow] = set()
@@ -197,10 +203,10 @@ class Planner:
             if isinstance(flow.source, Step):
                 self.shuffled.update(flow.parents())
 
-        # The functions that run more than once for a record.
-        self.repeated: list[FunctionCapture] = []
-        # Whether records are stored only because several flows read them.
-        self.has_shared = False
+        # The functions whose results are stored only because several flows read them.
+        self.shared_functions: list[FunctionCapture] = []
+        # The inputs and steps of which each part is one task for their readers.
+        self.whole_parts: set[str] = set()
         self.inputs: dict[str, Files | Stored] = {}
         self.reads: list[dict[str, Any]] = []
 
@@ -228,11 +234,13 @@ class Planner:
 
             sources = self.sources_of(flow)
             if readers[flow] > 1:
-                may_store = shares and flow not in sampled
-                sources = self.shared(sources, may_store)
+                sources = self.shared(sources, keeps_tasks=flow in sampled)
             self.sources[flow] = sources
 
-        self.add_sink(self.sources[last], sink)
+        if keeps_tasks:
+            self.mapped(self.single(self.sources[last]), sink)
+        else:
+            self.add_sink(self.sources[last], sink)
         self.finish_chains()
         if len(self.described) > MAX_STEPS:
             raise UsageError(
@@ -330,10 +338,10 @@ class Planner:
             else:
                 yield from self.sources[flow]
 
-    def shared(self, sources: list[Source], may_store: bool) -> list[Source]:
+    def shared(self, sources: list[Source], keeps_tasks: bool) -> list[Source]:
         """Prepares sources for several readers.
 
-        If `may_store`, sources with user functions are stored, so that the functions run once.
+        Sources with user functions are stored, so that the functions run once.
         """
         chain = sources[0].chain
         if chain and chain[-1] is PAIRED:
@@ -342,16 +350,25 @@ class Planner:
             name = self.written(pairs)
             return [Source(name)]
 
-        captures = [source.capture for source in sources if source.capture]
-        if captures and may_store:
-            self.has_shared = True
-            return [
-                self.stored(source) if source.capture else source._replace(is_alone=False)
-                for source in sources
-            ]
+        prepared = []
+        for source in sources:
+            if not source.capture:
+                prepared.append(source._replace(is_alone=False))
+                continue
 
-        self.repeated += captures
-        return [source._replace(is_alone=False) for source in sources]
+            self.shared_functions.append(source.capture)
+            if keeps_tasks:
+                name = self.mapped(source, (STORED,))
+                self.whole_parts.add(name)
+                prepared.append(Source(name, (VALUES,)))
+            else:
+                prepared.append(self.stored(source))
+        return prepared
+
+    def mapped(self, source: Source, sink: tuple[Operator, ...]) -> str:
+        """Like `written`, but always in a map step, as a sample is."""
+        pairs = source._replace(chain=(*source.chain, *sink), is_alone=False)
+        return self.written(pairs)
 
     def stored(self, source: Source) -> Source:
         pairs = source._replace(chain=(*source.chain, STORED))
@@ -413,6 +430,8 @@ class Planner:
         kind = origin.name if isinstance(origin, Files) else "cached"
         name = f"{kind}-{len(self.inputs) + 1}"
         self.inputs[name] = origin
+        if isinstance(origin, Stored) and origin.keeps_tasks:
+            self.whole_parts.add(name)
         self.reads.append({"is_stored": True} if isinstance(origin, Stored) else origin.settings)
         return name
 
@@ -576,6 +595,10 @@ class Planner:
             routes[name]["needed"] = needed
         for name, chain in self.chains.items():
             routes[name].update(physical.doubts_in(chain))
+        for number, step in enumerate(self.described):
+            for index, source in enumerate(step["sources"]):
+                if source["name"] in self.whole_parts:
+                    routes[f"{number}/{index}"]["keeps_tasks"] = True
 
         numbered = list(enumerate(self.steps))
         return physical.Steps(

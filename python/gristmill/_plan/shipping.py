@@ -32,8 +32,6 @@ LARGE_ITEMS = 10_000
 LARGE_BYTES = 256 << 10
 # Maximum number of such files for a plan. Further values stay in the plan's file.
 MAX_LARGE = 64
-# Maximum number of captured random generators that interpreters monitor for use.
-MAX_GENERATORS = 16
 # The type of a function with `lru_cache`, which has no public name.
 LruCacheWrapper = type(functools.lru_cache(len))
 
@@ -147,15 +145,6 @@ class PlanPickler(FaithfulPickler):
         # The file name and value of each large value, by `id`. A value with an empty name stays in
         # the plan.
         self.large: dict[int, tuple[str, object]] = {}
-        # The random generators that are pickled with the plan, by `id`.
-        self.generators: dict[int, Any] = {}
-
-    def reducer_override(self, value: Any) -> Any:
-        if len(self.generators) < MAX_GENERATORS and generators.is_generator(value):
-            is_global = generators.name_of(value)
-            if not is_global:
-                self.generators[id(value)] = value
-        return super().reducer_override(value)
 
     def persistent_id(self, value: Any) -> str | None:
         if id(value) not in self.large:
@@ -200,7 +189,6 @@ def is_large(value: Any) -> bool:
 
 def write(
     path: str,
-    version: int,
     caller: plan.Caller,
     fields: dict[str, Any],
     needed: dict[str, type],
@@ -212,13 +200,12 @@ def write(
     """
     folder = os.path.dirname(path)
     with open(path, "wb") as file:
-        pickle.dump((plan.versions(version), plan.VERSION), file)
+        pickle.dump((plan.versions(plan.VERSION), plan.VERSION), file)
         pickle.dump(tuple(caller), file)
         pickler = PlanPickler(file, folder)
         try:
-            # Pickling `fields` adds entries to both dictionaries. `Copy` delays reading them until
-            # that is done.
-            pickler.dump((fields, Copy(needed), Copy(pickler.generators)))
+            # Pickling `fields` adds entries to `needed`. `Copy` reads it only after that.
+            pickler.dump((fields, Copy(needed)))
         except (TypeError, pickle.PicklingError) as error:
             text = unsendable.explained(error, functions, fields["functions"], pickled)
             raise TypeError(text) from error

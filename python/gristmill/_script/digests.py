@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import pickle
-import sys
 import zlib
 from types import FunctionType, ModuleType
 from typing import Any
 
 from gristmill._script import generators
-from gristmill._script.known_libraries import WITHOUT_STATE, package_of
+from gristmill._script.known_libraries import WITHOUT_STATE, mark_of, package_of
 
 PROTOCOL = 5
 
@@ -53,22 +52,12 @@ class StatePickler(ContentPickler):
     """Also leaves out clients and models."""
 
     def reducer_override(self, value: Any) -> Any:
-        mark = mark_of_torch(value)
+        mark = mark_of(value)
         if mark is not None:
             return described, (mark,)
         if package_of(value) in WITHOUT_STATE:
             return described, ()
         return super().reducer_override(value)
-
-
-def mark_of_torch(value: Any) -> object:
-    """What changes with a tensor or a generator of PyTorch. A tensor counts its own changes."""
-    torch: Any = sys.modules.get("torch")
-    if type(value) is getattr(torch, "Generator", None):
-        return value.get_state().tolist()
-    if type(value) is getattr(torch, "Tensor", None) and not value.is_inference():
-        return value._version
-    return None
 
 
 def digest_of(value: object, pickler: type[ContentPickler]) -> tuple[int, int] | None:

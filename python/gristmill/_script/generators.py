@@ -1,22 +1,20 @@
-"""Seeds random generators, and detects the use of copied ones.
-
-Copies of a generator draw the same numbers in every interpreter.
-"""
+"""Seeds random generators, so that no two interpreters or actions draw the same numbers."""
 
 from __future__ import annotations
 
 import contextlib
 import importlib
-import pickle
 import sys
+from importlib.machinery import SourceFileLoader
+from types import ModuleType
 from typing import Any, Iterable, Iterator, Mapping
 
-from gristmill._script.user_warnings import warn
+from gristmill._script.modules import is_user_file
 
 # The global generator behind each module's functions, as (module, attribute).
 SHARED = {"random": ("random", "_inst"), "numpy.random": ("numpy.random.mtrand", "_rand")}
-# The current job's copied generators, each with its initial state.
-copies: list[tuple[Any, bytes]] = []
+# The number of 32-bit words in a new seed.
+SEED_WORDS = 4
 
 
 def shared(name: str) -> Any:
@@ -36,12 +34,19 @@ def name_of(value: object) -> str | None:
     return None
 
 
-def is_generator(value: object) -> bool:
+def renew(value: Any) -> None:
+    """If a value is a generator of the user's own, seeds it with its next numbers."""
+    if name_of(value) or is_instance_of(value, "random", "SystemRandom"):
+        return
+
     if is_instance_of(value, "random", "Random"):
-        return not is_instance_of(value, "random", "SystemRandom")
-    if is_instance_of(value, "numpy.random", "Generator"):
-        return True
-    return is_instance_of(value, "numpy.random", "RandomState")
+        value.seed(value.getrandbits(32 * SEED_WORDS))
+    elif is_instance_of(value, "numpy.random", "RandomState"):
+        value.seed(value.randint(2**32, size=SEED_WORDS, dtype="uint32"))
+    elif is_instance_of(value, "numpy.random", "Generator"):
+        bit_generator = value.bit_generator
+        words = value.integers(2**32, size=SEED_WORDS)
+        bit_generator.state = type(bit_generator)(words).state
 
 
 def is_instance_of(value: object, module_name: str, class_name: str) -> bool:
@@ -76,17 +81,37 @@ def restored(names: Iterable[str]) -> Iterator[None]:
         yield
 
 
-def watch(generators: Iterable[Any]) -> None:
-    copies[:] = [(generator, pickle.dumps(generator)) for generator in generators]
+def loaded() -> list[str]:
+    modules = ((name, sys.modules.get(module)) for name, (module, _) in SHARED.items())
+    return [name for name, module in modules if hasattr(module, SHARED[name][1])]
 
 
-def check() -> None:
-    """Warns if a function has drawn numbers from a copied generator."""
-    drawn = [generator for generator, before in copies if pickle.dumps(generator) != before]
-    if drawn:
-        copies.clear()
-        warn(
-            f"each interpreter has a copy of the {type(drawn[0]).__name__} that a function draws "
-            "from, so random numbers repeat; call the functions of the module, as in "
-            "random.random(), or create the generator within the function"
-        )
+def seed_of_torch() -> int | None:
+    generator = getattr(sys.modules.get("torch"), "default_generator", None)
+    return generator.initial_seed() if generator else None
+
+
+@contextlib.contextmanager
+def ignoring_seeds() -> Iterator[None]:
+    """For code that each interpreter runs. Its seeds hold only within the block."""
+    earlier = loaded()
+    torch_seed = seed_of_torch()
+    with restored(earlier):
+        yield
+
+    for name in loaded():
+        if name not in earlier:
+            shared(name).seed()
+    if seed_of_torch() != torch_seed:
+        sys.modules["torch"].default_generator.seed()
+
+
+def ignore_seeds_of_imports() -> None:
+    """A module of the user may call `seed`, and may be imported at any time."""
+    execute = SourceFileLoader.exec_module
+
+    def execute_ignoring_seeds(loader: SourceFileLoader, module: ModuleType) -> None:
+        with ignoring_seeds() if is_user_file(loader.path) else contextlib.nullcontext():
+            execute(loader, module)
+
+    SourceFileLoader.exec_module = execute_ignoring_seeds  # type: ignore[assignment, method-assign]

@@ -149,7 +149,7 @@ def is_special(name: object) -> bool:
 class Items(Holding):
     """The items of a collection. `container` is its class in `references.CONTAINERS`."""
 
-    def __init__(self, collection: object, container: Any, path: Path) -> None:
+    def __init__(self, collection: Any, container: Any, path: Path) -> None:
         self.collection = collection
         self.container = container
         self.path = path

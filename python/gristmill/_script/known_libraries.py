@@ -5,15 +5,17 @@ A client or a model changes its pools and caches as it works, but not its answer
 
 from __future__ import annotations
 
+from typing import Any
+
 from gristmill._script.references import attributes_of, is_user_class
 
 # The packages whose objects are not searched for state.
 WITHOUT_STATE = frozenset(
-    """asyncio concurrent contextvars gristmill http io logging multiprocessing os pathlib re socket
-    sqlite3 ssl subprocess tempfile thread threading typing urllib weakref zoneinfo
+    """asyncio concurrent contextvars decimal gristmill http io logging multiprocessing os pathlib
+    re socket sqlite3 ssl subprocess tempfile thread threading typing urllib weakref zoneinfo
     aiohttp anthropic azure boto3 botocore duckdb fsspec google grpc httpcore httpx litellm openai
     psycopg psycopg2 pymongo redis requests sqlalchemy urllib3
-    cachetools dateutil diskcache jinja2 joblib loguru pyarrow pydantic_core pytz regex rich
+    PIL cachetools dateutil diskcache jinja2 joblib loguru pyarrow pydantic_core pytz regex rich
     tenacity tqdm
     catboost jax jaxlib keras lightgbm nltk onnxruntime sentence_transformers sentencepiece spacy
     tensorflow tiktoken tokenizers torch transformers vllm xgboost""".split()
@@ -35,6 +37,25 @@ def package_of(value: object) -> str:
         return ""
     package, _, _ = str(cls.__module__).partition(".")
     return package.lstrip("_")
+
+
+def mark_of(value: Any) -> object:
+    """What changes with an object whose pickle is costly, misleading or missing. Otherwise None."""
+    package = package_of(value)
+    name = type(value).__name__
+    if package == "torch" and name == "Generator":
+        return value.get_state().tolist()
+    if package == "torch" and name == "Tensor" and not value.is_inference():
+        # A tensor counts its own changes.
+        return value._version
+    if package == "pandas" and hasattr(type(value), "_ndarray"):
+        # Its pickle has its caches too.
+        return value._ndarray
+    if package == "io" and name in ("StringIO", "BytesIO") and not value.closed:
+        return value.getvalue(), value.tell()
+    if package == "hashlib" and name == "HASH":
+        return value.digest()
+    return None
 
 
 def is_without_state(value: object) -> bool:

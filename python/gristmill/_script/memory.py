@@ -10,11 +10,20 @@ import enum
 import functools
 import inspect
 import sys
+from itertools import chain
 from time import perf_counter
-from types import CodeType, FunctionType, MethodType, ModuleType
+from types import (
+    BuiltinMethodType,
+    CodeType,
+    FunctionType,
+    MethodType,
+    MethodWrapperType,
+    ModuleType,
+    WrapperDescriptorType,
+)
 from typing import Any, Iterator
 
-from gristmill._script import digests, generators
+from gristmill._script import generators
 from gristmill._script.assignments import assigned_from_arguments
 from gristmill._script.bytecode import all_code, names_in, operands
 from gristmill._script.holdings import (
@@ -29,7 +38,13 @@ from gristmill._script.holdings import (
     Variable,
     is_special,
 )
-from gristmill._script.known_libraries import is_cache, is_data, is_without_state, package_of
+from gristmill._script.known_libraries import (
+    is_cache,
+    is_data,
+    is_without_state,
+    mark_of,
+    package_of,
+)
 from gristmill._script.modules import namespace_of
 from gristmill._script.references import (
     CONTAINERS,
@@ -64,12 +79,16 @@ class Survey(Visitor[Path]):
         self.quick: list[Holding] = []
         self.costly: list[Holding] = []
         self.codes: list[CodeType] = []
+        # The iterators, and those that calls surely advance. Most do not show their position.
         self.iterators: list[Path] = []
+        self.advanced: list[Path] = []
         self.overflow: list[object] = []
 
-        path = Path("self", "")
-        self.add_root(function, path)
+        is_builtin = type(function) is BuiltinMethodType
+        self.add_root(function, Path("its object" if is_builtin else "self", ""))
         self.walk()
+        if any("next" in names_in(code) for code in self.codes):
+            self.advanced += self.iterators
         if self.overflow:
             self.costly.append(Content(self.overflow, Path("one of its many objects", "")))
 
@@ -109,6 +128,8 @@ class Survey(Visitor[Path]):
         elif issubclass(cls, type):
             if is_user_class(value):
                 self.hold(Attributes(value, Path(value.__name__, value.__name__)))
+        elif cls is MethodWrapperType and value.__name__ == "__next__":
+            self.advanced.append(context)
         elif has_state(value):
             if len(self.quick) + len(self.costly) >= MAX_HOLDINGS:
                 self.overflow.append(value)
@@ -130,7 +151,10 @@ class Survey(Visitor[Path]):
     def enter_object(self, value: Any, path: Path) -> None:
         cls = type(value)
         is_of_library = not is_user_class(cls) and not cls.__name__.endswith("Namespace")
-        if hasattr(cls, "__next__") and not is_transparent(cls):
+        if mark_of(value) is not None:
+            self.costly.append(Content(value, path))
+            return
+        if type(getattr(cls, "__next__", None)) is WrapperDescriptorType:
             self.iterators.append(path)
             self.hold(Length(value, path))
             return
@@ -171,12 +195,6 @@ class Survey(Visitor[Path]):
         size: int = container.__len__(collection)
         return size if size <= MAX_ITEMS else 0
 
-    def advanced_iterator(self) -> Path | None:
-        """An iterator that the code may advance. Most do not show how far they have come."""
-        if self.iterators and any("next" in names_in(code) for code in self.codes):
-            return self.iterators[0]
-        return None
-
 
 def has_state(value: object) -> bool:
     """Whether an object can change in a way that matters."""
@@ -185,10 +203,9 @@ def has_state(value: object) -> bool:
         return False
     if inspect.isroutine(value) or cls is property:
         return False
-    return digests.mark_of_torch(value) is not None or not is_without_state(value)
+    return mark_of(value) is not None or not is_without_state(value)
 
 
-@functools.lru_cache(maxsize=1024)
 def is_transparent(cls: type) -> bool:
     """Whether no compiled base class holds a part of an instance."""
     if issubclass(cls, tuple(CONTAINERS)):
@@ -235,9 +252,10 @@ class Memory:
             differences += self.compare_costly()
             self.has_compared_all |= is_final
 
-        self.change = next(self.state_among(differences), None) or survey.advanced_iterator()
-        if not self.change and (differences or needs_survey):
-            self.take_survey()
+        if differences or needs_survey or survey.advanced:
+            self.change = next(chain(self.state_among(differences), survey.advanced), None)
+            if not self.change:
+                self.take_survey()
         return self.change
 
     def is_comparison_due(self, is_final: bool) -> bool:

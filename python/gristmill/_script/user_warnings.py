@@ -33,10 +33,10 @@ class GristmillWarning(UserWarning):
         >>> import warnings
         >>> with warnings.catch_warnings():
         ...     warnings.simplefilter("error", gm.GristmillWarning)
-        ...     gm.from_list([("ann", [1]), ("ann", [2])]).sum_by_key().collect()
+        ...     gm.from_list(["rye"]).map(int, on_error="skip").collect()
         Traceback (most recent call last):
-        GristmillWarning: sum_by_key joins values of type list; if you mean that, write reduce_by_key(operator.add)
-    """  # noqa: E501
+        GristmillWarning: all calls of int have failed, ...
+    """
 
     __module__ = "gristmill"
 

@@ -166,7 +166,7 @@ def best_form(error: BaseException) -> str | None:
 def described(error: BaseException, lines: list[str], current: object) -> str:
     """An exception as JSON, for `_client/errors.py`. `lines` are its traceback."""
     if isinstance(error, UserError):
-        return json.dumps({"caused_by": error.caused_by})
+        return json.dumps({"caused_by": error.caused_by, "details": error.details})
 
     packed_error = best_form(error)
     record = record_of(error, current)

@@ -124,11 +124,15 @@ class Task:
         self.windows: list[Deferring] = []
         self.openings: list[Opening] = []
         self.limit: Limit | None = None
+        # Whether it only makes some calls for a task of another interpreter.
+        self.is_helper = False
         # For each window of a Dataset: returns what has passed through its functions so far.
         self.flows: list[Callable[[], Iterable[Flow]]] = []
 
         # Callbacks that run when the task ends, even after an error.
         self.cleanups = contextlib.ExitStack()
+        # Callbacks that may fail the task after its last record.
+        self.final_checks: list[Callable[[], None]] = []
         # Used only while the chain is being built, back to front: a `Close` sets it, and the
         # matching `Open` clears it.
         self.cursor: Cursor | None = None

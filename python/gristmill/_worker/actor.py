@@ -13,7 +13,7 @@ from typing import Callable, Iterator, NamedTuple
 from gristmill._calls import tables
 from gristmill._calls.actor import KEPT, actor_of
 from gristmill._calls.outcomes import Reply, piece_of
-from gristmill._script import context, generators, process
+from gristmill._script import context, process
 from gristmill._task import profile
 from gristmill._task.frames import TICKET, Down, Up
 from gristmill._task.streams import Streams, as_json
@@ -64,7 +64,6 @@ def serve(streams: Streams, program_of: Callable[[str | None], Program], role: R
         try:
             for reply, is_last in replies:
                 process.flush_prints()
-                generators.check()
                 streams.write_notes(plan.name)
                 header = TICKET.pack(ticket) + bytes([is_last])
                 streams.write(Up.OUTCOMES, header, reply.packed())
@@ -88,9 +87,7 @@ def serve(streams: Streams, program_of: Callable[[str | None], Program], role: R
         role.actors,
         actor_config.instances.get(role.function),
     )
-    is_undeclared = actor.function.is_stateful is None and actor_config.has_recent_caller
-    if is_undeclared and role.actors > 1:
-        actor.search_for_state()
+    actor.watch = actor_config.watched.of_actor(role.function, actor.call)
 
     heartbeat_payload = b""
     streams.progress = lambda: (actor.finished_calls + actor.service.waits, heartbeat_payload)

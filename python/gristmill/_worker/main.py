@@ -19,7 +19,7 @@ import os
 import sys
 from typing import Callable
 
-from gristmill._script import process, user_warnings
+from gristmill._script import generators, process, user_warnings
 from gristmill._script.context import params
 from gristmill._script.failures import UserError
 from gristmill._task import profile
@@ -37,7 +37,8 @@ def load_job_file(path: str) -> tuple[Program, dict[str, object]]:
     """Loads a job file, and returns it with its description for the program."""
     from gristmill._job_file.job import Job
 
-    job = Job(path, os.path.basename(path))
+    with generators.ignoring_seeds():
+        job = Job(path, os.path.basename(path))
     definition = job.describe()
     if os.environ.get("GRISTMILL_FINGERPRINTS"):
         from gristmill._job_file import fingerprints
@@ -56,6 +57,7 @@ def load_job_file(path: str) -> tuple[Program, dict[str, object]]:
 def run(path: str, server: Server) -> None:
     program_of: Callable[[str | None], Program]
     definition: dict[str, object] = {}
+    generators.ignore_seeds_of_imports()
     if path.endswith(".plan"):
         from gristmill._worker.plan import load
 

@@ -81,6 +81,8 @@ class Server:
                     streams.write(Up.PROCESSED, input_.processed_payload())
                 kind, payload = streams.read()
             counts = input_.end()
+            for check in input_.task.final_checks:
+                check()
 
         streams.write_notes(program.name)
         process.flush_prints()
