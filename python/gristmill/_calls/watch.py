@@ -1,7 +1,7 @@
 """Watches the functions of a task or an actor for state that the user has not declared.
 
-In a Dataset, such state fails the job, and `_plan/stateful.py` runs it again. In a job file and
-with `in_process`, it only rules out helpers and saved calls.
+Such state fails the job, and `_plan/stateful.py` runs it again. With `in_process`, it only rules
+out saved calls.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 import functools
 from typing import Mapping, Sequence
 
+from gristmill._script import process
 from gristmill._script.failures import KeepsState
 from gristmill._script.holdings import Path
 from gristmill._script.memory import Memory
@@ -16,7 +17,7 @@ from gristmill._task import profile
 from gristmill._task.frames import Up
 from gristmill._task.task import Task
 
-# The watches of functions outside of a Dataset's job, by the `id`s of these functions.
+# The watches of functions in the user's own process, by the `id`s of these functions.
 LENIENT: dict[tuple[int, ...], Watch] = {}
 
 
@@ -24,7 +25,7 @@ class Watch:
     def __init__(self, functions: Mapping[int, object], is_strict: bool) -> None:
         """`functions` are indexed by `FunctionCapture.number`."""
         self.memories = {number: Memory(function) for number, function in functions.items()}
-        self.is_strict = is_strict
+        self.is_strict = is_strict and bool(functions)
 
     def changes(self, is_final: bool) -> dict[int, Path]:
         found = {}
@@ -60,7 +61,7 @@ class Watch:
     def end_task(self, task: Task) -> None:
         if not task.is_helper:
             self.check_in(task, is_final=True)
-        if self.changes(is_final=False):
+        if process.is_supervised and self.changes(is_final=False):
             # No later task may start from this state.
             task.streams.write(Up.SPENT)
 

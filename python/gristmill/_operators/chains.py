@@ -148,6 +148,8 @@ class Chain(NamedTuple):
     # reads. None in the plan of an earlier release.
     identities: Mapping[int, Identity] | None = None
     policy: Policy = Policy()
+    # For a job file: watches its functions for state.
+    watch: Watch | None = None
 
 
 class Work(NamedTuple):
@@ -188,10 +190,17 @@ def fused(operators: Sequence[Each], records: Records) -> Records:
     return records
 
 
+def watch_of(chain: Chain) -> Watch | None:
+    """None for a Dataset whose calls are all made in order, in the user's own process."""
+    if not chain.actor_config:
+        return chain.watch
+    return chain.actor_config.watched.of_tasks if process.is_supervised else None
+
+
 def chained(chain: Chain, task: Task, out: Writer) -> Writer:
     """Builds the chain that writes to `out`, and returns its first link."""
-    if chain.actor_config and process.is_supervised:
-        watch = chain.actor_config.watched.of_tasks
+    watch = watch_of(chain)
+    if watch:
         task.final_checks.append(functools.partial(watch.end_task, task))
 
     gets_copies = set(positions_of_copies(chain.operators, out))
@@ -267,10 +276,9 @@ def window_for(
     must_run_alone = bool(task.limit or has_seeds or is_stateful)
     may_share = task.description.shares and not must_run_alone
 
-    if actor_config and actor_config.watched.undeclared and process.is_supervised:
-        watch = actor_config.watched.of_tasks
-    else:
-        may_have_state = is_stateful is None and (may_share or saved_calls)
+    watch = watch_of(chain)
+    if not watch:
+        may_have_state = is_stateful is None and saved_calls
         watch = lenient_watch(functions if may_have_state else ())
 
     stage = stage_of(chain.operators, positions, started, watch)

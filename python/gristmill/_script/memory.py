@@ -102,7 +102,8 @@ class Survey(Visitor[Path]):
             return None
         if type(owner) is FunctionType and not is_user_function(owner):
             # The wrapper of a library's decorator holds the user's function, and its own state.
-            return context if type(value) is FunctionType else None
+            is_code = type(value) in (FunctionType, functools.partial)
+            return context if is_code or is_user_class(type(value)) else None
 
         if kind is Kind.MODULE_VARIABLE:
             path = Path(f"{owner.__name__}.{name}", name)
