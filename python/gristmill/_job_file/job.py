@@ -12,7 +12,7 @@ import types
 import warnings
 from typing import Any, Callable
 
-from gristmill._job_file import operators, shadowed_builtins, steps
+from gristmill._job_file import operators, shadowed_builtins, state, steps
 from gristmill._operators.base import Operator
 from gristmill._operators.chains import Chain, Work
 from gristmill._script.failures import UserError
@@ -77,6 +77,12 @@ class Job:
         setup = self.find(module, "setup")
         if setup:
             setup()
+        self.watch = state.watch_of(vars(module), self.user_functions())
+
+    def user_functions(self) -> list[object]:
+        if self.graph:
+            return list(self.graph.steps)
+        return [*self.as_written.values(), self.partition, self.shuffle]
 
     def find_functions(self, module: types.ModuleType, name: str) -> None:
         self.map_batch = self.find(module, "map_batch")
@@ -159,7 +165,7 @@ class Job:
             chain = [operators.Map(functions.map, setting)]
 
         grouping = Grouping(functions.combine, functions.partition, bool(functions.shuffle))
-        return Work(Chain(chain), grouping, key)
+        return Work(Chain(chain, watch=self.watch), grouping, key)
 
     @staticmethod
     def find(module: types.ModuleType, *names: str) -> Any:
