@@ -42,11 +42,12 @@ def with_common_zones(tables: list[pa.Table]) -> list[pa.Table]:
 
 
 def zones_in(array: pa.Array, path: Path) -> Iterator[tuple[Path, str | None]]:
-    """The zone of each part of an array that has times."""
+    """The zone of each part of an array that has a zone or times."""
     from pyarrow import types
 
-    if types.is_timestamp(array.type) and array.null_count < len(array):
-        yield path, array.type.tz
+    if types.is_timestamp(array.type):
+        if array.type.tz or array.null_count < len(array):
+            yield path, array.type.tz
     elif types.is_struct(array.type):
         for field, part in zip(array.type, array.flatten()):
             yield from zones_in(part, (*path, field.name))
