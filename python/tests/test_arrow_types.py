@@ -83,7 +83,7 @@ COLUMNS = {
         [(MICROS[1], 1, 2**53 + 1), (None, None, None), (0, -1, 0)],
         pa.struct([("at", NEW_YORK), ("took", pa.duration("ns")), ("n", pa.int64())]),
     ),
-    "map": pa.array([[("a", NANOS[0])], [], [("b", None)]], pa.map_(pa.string(), PRECISE)),
+    "map": pa.array([[("a", NANOS[0])], [], [("b", None), ("c", 0)]], pa.map_(pa.string(), PRECISE)),
     "uuid": pa.array([uuid.UUID(int=n).bytes for n in (0, 1, 2**127)], pa.uuid()),
     "json": pa.array(['{"a": 1}', "null", "[]"], pa.json_()),
     "bool8": pa.bool8().wrap_array(pa.array([1, 0, 1], "int8")),

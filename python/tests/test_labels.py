@@ -32,7 +32,7 @@ def test_labels_of_an_index_become_columns(index: Any, labels: dict[str, Any]) -
 
 def test_labels_of_a_series_are_not_dropped() -> None:
     rows = gm.from_list([{"id": 7, "n": 1}, {"id": 7, "n": 2}], parts=1)
-    with pytest.raises(gm.JobError, match=r"series\.reset_index"):
+    with pytest.raises(TypeError, match=r"series\.reset_index"):
         rows.map_batches(lambda frame: frame.groupby("id")["n"].sum(), format="pandas").collect()
     assert rows.map_batches(lambda frame: frame.groupby("id")["n"].sum().reset_index(), format="pandas").collect() == [{"id": 7, "n": 3}]
 
@@ -59,7 +59,7 @@ def test_arrays_fit_a_tensor_of_their_shape(permutation: list[int] | None) -> No
 
 def test_an_array_of_another_shape_fits_no_tensor() -> None:
     rows = gm.from_list([{"n": 0}]).with_column("pixels", lambda row: np.zeros((3, 2)), returns=pa.fixed_shape_tensor(pa.float64(), (2, 3)))
-    with pytest.raises(gm.JobError, match="does not fit"):
+    with pytest.raises(ValueError, match="does not fit"):
         rows.write_parquet("out")
 
 
@@ -82,6 +82,11 @@ def test_the_order_of_many_categories_is_not_lost() -> None:
     assert rows.cast({"kind": str}).shuffle().count() == 2
 
 
+def test_numbers_whose_order_the_file_has_lost_are_not_ordered() -> None:
+    pd.DataFrame({"grade": pd.Categorical([1, 3, 2], [3, 2, 1], ordered=True)}).to_parquet("in.parquet")
+    assert gm.read_parquet("in.parquet").map_batches(lambda batch: [batch["grade"].type.ordered], format="pyarrow").collect() == [False]
+
+
 def labelled(path: str, names: list[str] | None) -> gm.Dataset[Any]:
     features = {"label": {"names": names, "_type": "ClassLabel"}}
     metadata = {"huggingface": json.dumps({"info": {"features": features}})} if names else None
@@ -92,7 +97,7 @@ def labelled(path: str, names: list[str] | None) -> gm.Dataset[Any]:
 @pytest.mark.parametrize(
     ("operation", "names"),
     [
-        (lambda old, plain: old.drop("label").join(labelled("new.parquet", ["good", "bad"]), on="id"), None),
+        (lambda old, plain: old.drop("label").join(labelled("new.parquet", ["good", "bad"]), on="id"), ["good", "bad"]),
         (lambda old, plain: old.drop("label").join(plain, on="id"), None),
         (lambda old, plain: plain.join(old, on="id"), None),
         (lambda old, plain: old.drop("label").rename({"id": "label"}), None),

@@ -23,9 +23,8 @@ def test_a_named_index_is_a_column() -> None:
     for given in (frame.set_index("city"), frame.set_index(["city", "sold"]), frame.set_index("city", drop=False), frame.set_axis([7, 3])):
         assert gm.from_list(given).collect() == ROWS
     assert gm.from_list(ROWS).map_batches(lambda rows: pd.DataFrame(rows).groupby("city").sum()).collect() == ROWS
-    for lost in (frame.set_axis(["a", "b"]), frame.groupby("city").size()):
-        with pytest.warns(gm.GristmillWarning, match="index"):
-            gm.from_list(lost)
+    with pytest.raises(TypeError, match="index of a Series"):
+        gm.from_list(frame.groupby("city").size())
 
 
 @pytest.mark.slow

@@ -51,14 +51,14 @@ def test_equal_times_of_different_zones_are_one_key() -> None:
     in_utc = gm.from_list([{"at": LATE.astimezone(timezone.utc), "n": 2}])
     assert [row["n_right"] for row in rows.join(in_utc, on="at").collect()] == [2]
     assert [row["n"] for row in rows.union(in_utc).group_by("at").agg(n=("n", "sum")).collect()] == [3]
-    assert gm.read_parquet("in.parquet", filter=[("at", "==", LATE.astimezone(timezone.utc))]).count() == 1
+    assert gm.read_parquet("in.parquet", filters=[("at", "==", LATE.astimezone(timezone.utc))]).count() == 1
 
 
 @pytest.mark.parametrize(
     "value",
     [
         LATE,
-        datetime(2026, 11, 1, 1, 30, tzinfo=NEW_YORK, fold=1),
+        datetime(2026, 11, 1, 1, 30, tzinfo=NEW_YORK),
         datetime(2026, 3, 1, tzinfo=timezone(timedelta(hours=-3, minutes=-30))),
     ],
 )
@@ -68,6 +68,16 @@ def test_a_tagged_time_is_restored_exactly(value: datetime) -> None:
 
 def test_a_time_that_its_zone_skips_is_not_tagged() -> None:
     assert tags.with_tags([datetime(2026, 3, 8, 2, 30, tzinfo=NEW_YORK)]) is None
+
+
+def test_the_hour_that_clocks_repeat_has_keys_of_its_own() -> None:
+    first = datetime(2026, 11, 1, 1, 30, tzinfo=NEW_YORK)
+    times = [first.replace(fold=1), first, first.replace(minute=45), first.replace(fold=1)]
+    pairs = read(at=times, clock=pa.array([1, 2, 3, 1], "time64[ns]")).map(lambda row: ((row["at"], row["clock"]), 1))
+
+    for keyed in (pairs, pairs.map(lambda pair: (pair[0][0], 1))):
+        assert [count for _, count in keyed.reduce_by_key(lambda a, b: a + b).sort_by(lambda pair: pair[0]).collect()] == [1, 1, 2]
+    assert pairs.keys().max()[0].isoformat() == "2026-11-01T01:30:00-05:00"
 
 
 def test_the_end_of_time_has_no_zone_east_of_greenwich() -> None:
@@ -133,6 +143,13 @@ def test_keys_of_saved_calls_are_those_of_pyarrows_values() -> None:
         (key,) = arguments.of_rows(batch, [name])
         assert key.startswith(arguments.encoded(batch[name][0].as_py()))
     assert b"gristmill._codec.nearest" in pickle.dumps(moments.time_of(1))
+
+
+def test_a_copy_has_the_logical_types_of_its_input() -> None:
+    duckdb = pytest.importorskip("duckdb")
+    duckdb.sql("copy (select 1 as id, uuid() as u, '[1]'::json as j, timetz '10:00:00+02' as utc, time '10:00' as t) to 'in.parquet'")
+    gm.read_parquet("in.parquet").sort_by("id").write_parquet("out")
+    assert duckdb.read_parquet("out/*.parquet").types == duckdb.read_parquet("in.parquet").types
 
 
 @pytest.mark.parametrize("format_", [None, "pyarrow", "pandas"])

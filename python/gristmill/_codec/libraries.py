@@ -31,6 +31,7 @@ from gristmill._codec.nearest import (
     as_lists,
     has_nanoseconds,
     refuse_intervals,
+    with_plain_dates,
     with_short_decimals,
 )
 from gristmill._codec.series import cells_of, is_pandas_array, is_series
@@ -383,7 +384,7 @@ def layout_of(type_: pa.DataType) -> object:
         # A map has the layout of a list of structs.
         fields = [("key", layout_of(type_.key_type)), ("value", layout_of(type_.item_type))]
         return ItemsLayout(fields)
-    if name == "time":
+    if name in ("date", "time"):
         return name
     if str(type_).startswith("decimal256"):
         return f"decimal128(38, {type_.scale})"
@@ -683,7 +684,7 @@ def as_arrays(batch: pa.RecordBatch) -> dict[str, np.ndarray]:
         return converted
 
     names = distinct_names(batch.schema.names)
-    return {name: array(column) for name, column in zip(names, batch.columns)}
+    return {name: array(with_plain_dates(column)) for name, column in zip(names, batch.columns)}
 
 
 def has_matrices(type_: pa.DataType) -> bool:
@@ -765,12 +766,13 @@ def as_polars(batch: pa.RecordBatch) -> pl.DataFrame:
     import polars
     import pyarrow
 
-    if "decimal256" in str(batch.schema.types):
+    types = str(batch.schema.types)
+    if "decimal256" in types or "date64" in types:
         columns = []
         for name, array in zip(batch.schema.names, batch.columns):
             if "decimal256" in str(array.type):
                 array = with_short_decimals(name, array)
-            columns.append(array)
+            columns.append(with_plain_dates(array))
         batch = pyarrow.RecordBatch.from_arrays(columns, batch.schema.names)
 
     frame = polars.from_arrow(batch)

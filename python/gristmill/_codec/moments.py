@@ -12,7 +12,7 @@ import importlib
 import re
 from datetime import datetime, time, timedelta, timezone, tzinfo
 from itertools import repeat
-from operator import add, mul
+from operator import add, attrgetter, mul
 from typing import Any, Iterable, Iterator, Sequence
 
 from gristmill._codec.types import EPOCH, UTC_EPOCH
@@ -90,9 +90,13 @@ def moments_in(zone_name: str, microseconds: Sequence[int]) -> list[datetime]:
     epoch = EPOCH.replace(tzinfo=zone)
     utc_clocks = map(add, repeat(epoch), spans_of(microseconds))
     try:
-        return list(map(zone.fromutc, utc_clocks))
+        times = list(map(zone.fromutc, utc_clocks))
     except OverflowError:
         return [moment_of(count * 1000, zone_name) for count in microseconds]
+
+    if any(map(attrgetter("fold"), times)):
+        return list(map(told_apart, times))
+    return times
 
 
 def moment_of(nanoseconds: int, zone_name: str | None = None) -> datetime:
@@ -109,10 +113,54 @@ def moment_of(nanoseconds: int, zone_name: str | None = None) -> datetime:
 
     moment = UTC_EPOCH + span
     try:
-        return moment.astimezone(zone)
+        return told_apart(moment.astimezone(zone))
     except OverflowError:
         # The last hours of 9999, which often stand for "never", lie in 10000 east of Greenwich.
         return moment
+
+
+def told_apart(moment: datetime) -> datetime:
+    if not moment.fold:
+        return moment
+    return Repeated.combine(moment.date(), moment.timetz())
+
+
+class Repeated(datetime):
+    """A time in the hour that clocks repeat in autumn, at its second occurrence.
+
+    Python takes it for equal to the first. As keys, the two would then be merged within a task, but
+    not between tasks.
+    """
+
+    def lead_over(self, other: object) -> timedelta | None:
+        """How much later it is than a time of the same zone. None for any other value."""
+        if not isinstance(other, datetime) or not self.tzinfo or other.tzinfo is not self.tzinfo:
+            return None
+        return datetime.__sub__(self, UTC_EPOCH) - (other - UTC_EPOCH)
+
+    def __hash__(self) -> int:
+        return super().__hash__()
+
+    def __eq__(self, other: object) -> bool:
+        lead = self.lead_over(other)
+        return super().__eq__(other) if lead is None else not lead
+
+    def __ne__(self, other: object) -> bool:
+        return not self == other
+
+    def __lt__(self, other: Any) -> bool:
+        lead = self.lead_over(other)
+        return super().__lt__(other) if lead is None else lead < timedelta()
+
+    def __gt__(self, other: Any) -> bool:
+        lead = self.lead_over(other)
+        return super().__gt__(other) if lead is None else lead > timedelta()
+
+    def __le__(self, other: Any) -> bool:
+        return not self > other
+
+    def __ge__(self, other: Any) -> bool:
+        return not self < other
 
 
 def duration_of(nanoseconds: int) -> timedelta:

@@ -200,6 +200,18 @@ def with_integers(value: Any) -> Any:
     return value
 
 
+def with_plain_dates(column: pa.Array) -> pa.Array:
+    """Casts `date64` to `date32`, because NumPy and Polars would take it for a timestamp."""
+    import pyarrow
+
+    def plain(type_: pa.DataType) -> pa.DataType:
+        return pyarrow.date32() if pyarrow.types.is_date64(type_) else type_
+
+    if "date64" not in str(column.type):
+        return column
+    return column.cast(with_leaves(column.type, plain))
+
+
 def with_short_decimals(name: str, column: pa.Array) -> pa.Array:
     """Casts 256-bit decimals to 128 bits, because Polars panics on them."""
     import pyarrow

@@ -109,6 +109,8 @@ def contents_of(kind: type, values: list[Any]) -> tuple[bytes, Iterable[Any]]:
 
     if kind not in (datetime, time):
         raise Untaggable
+    if any(map(attrgetter("fold"), values)):
+        raise Untaggable
 
     # Compare zones by identity: a zone that merely equals UTC would not be restored.
     zones = map(attrgetter("tzinfo"), values)
@@ -118,9 +120,6 @@ def contents_of(kind: type, values: list[Any]) -> tuple[bytes, Iterable[Any]]:
 
     if kind is datetime and not are_naive and not are_utc:
         return b"Z", zoned_contents(values)
-    if any(map(attrgetter("fold"), values)):
-        raise Untaggable
-
     if kind is time and are_naive:
         tags_and_contents: Iterable[Any] = map(tagged, values)
         return b"t", map(itemgetter(1), tags_and_contents)
@@ -180,9 +179,8 @@ def zoned_contents(values: list[datetime]) -> list[str]:
     # A time that its zone skips in spring would come back an hour later.
     counts = list(nanoseconds_since(UTC_EPOCH, values))
     restored = moments.moments_in(name, [count // 1000 for count in counts])
-    for part in (datetime.time, attrgetter("fold")):
-        if list(map(part, restored)) != list(map(part, values)):
-            raise Untaggable
+    if restored != values:
+        raise Untaggable
     return [f"{count} {name}" for count in counts]
 
 

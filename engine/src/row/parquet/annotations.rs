@@ -1,6 +1,7 @@
-//! Carries the logical types of Parquet that Arrow lacks from an input to an output: `INTERVAL`, `ENUM` and `BSON`.
+//! Carries the logical types of Parquet that Arrow lacks from an input to an output: `INTERVAL`, `ENUM`, `BSON`, and
+//! `TIME` in UTC.
 //!
-//! Such a column is read as its bytes, as pyarrow reads it. An entry of the field's metadata names the logical type, and
+//! Such a column has the type that pyarrow gives it. An entry of the field's metadata names the logical type, and
 //! the writer restores it.
 //!
 //! Source: `LogicalTypes.md` of the Parquet format.
@@ -12,7 +13,7 @@ use parquet::arrow::ArrowSchemaConverter;
 use parquet::basic::{ConvertedType, LogicalType};
 use parquet::errors::ParquetError;
 use parquet::file::metadata::{FileMetaData, ParquetMetaData};
-use parquet::schema::types::{SchemaDescriptor, Type, TypePtr};
+use parquet::schema::types::{ColumnDescriptor, SchemaDescriptor, Type, TypePtr};
 
 use super::leaves::with_leaves;
 
@@ -20,6 +21,8 @@ const KEY: &str = "gristmill.parquet_type";
 const INTERVAL: &str = "INTERVAL";
 const ENUM: &str = "ENUM";
 const BSON: &str = "BSON";
+/// The writer of the `parquet` crate looks for this key in the metadata of a time of day.
+const UTC_KEY: &str = "adjusted_to_utc";
 /// Months, days and milliseconds take 32 bits each.
 const INTERVAL_BYTES: i32 = 12;
 
@@ -48,6 +51,15 @@ pub(super) fn annotated(field: Field, stored: ConvertedType) -> Field {
     };
     let metadata = field.metadata().clone().with(KEY, name);
     field.with_metadata(metadata)
+}
+
+/// Records in a field that its column of an input holds times of day in UTC, if it does.
+pub(super) fn with_utc_mark(field: &Field, stored: &ColumnDescriptor) -> Field {
+    let is_utc = matches!(stored.logical_type_ref(), Some(LogicalType::Time(time)) if time.is_adjusted_to_u_t_c);
+    if !is_utc {
+        return field.clone();
+    }
+    field.clone().with_metadata(field.metadata().clone().with(UTC_KEY, ""))
 }
 
 /// A footer whose intervals are plain bytes. The `parquet` crate would decode them without their months.

@@ -41,7 +41,6 @@ mod opcode {
     pub(super) const LIST: u8 = b'l';
     pub(super) const TUPLE: u8 = b't';
     pub(super) const EMPTY_DICT: u8 = b'}';
-    pub(super) const SETITEM: u8 = b's';
     pub(super) const SETITEMS: u8 = b'u';
     pub(super) const NONE: u8 = b'N';
     pub(super) const NEWTRUE: u8 = 0x88;
@@ -176,11 +175,6 @@ impl<'o> Pickler<'o> {
 
     pub(crate) fn end_dict(&mut self) {
         self.out.push(opcode::SETITEMS);
-    }
-
-    /// Inserts the last two values into the preceding dictionary, as a key and its value.
-    pub(crate) fn set_item(&mut self) {
-        self.out.push(opcode::SETITEM);
     }
 
     pub(crate) fn begin_list(&mut self) {

@@ -36,9 +36,13 @@ pub(super) fn corrected(footer: ParquetMetaData) -> Result<(Metadata, ArrowReade
 
     let mut stored = stored_schema.columns().iter();
     let mut written = written_leaves(&metadata).into_iter().flatten();
+    // Arrow's comparison of fields ignores whether a dictionary is ordered.
+    let mut has_lost_order = false;
     let fields = with_leaves(metadata.schema().fields(), &mut |leaf| {
         let Some(column) = stored.next() else { return leaf.clone() };
         let written_type = written.next();
+        // Many versions of pyarrow mark each time of day as UTC. Their Arrow schema says that it has no zone.
+        let leaf = if written_type.is_none() { annotations::with_utc_mark(leaf, column) } else { leaf.clone() };
         let data_type = match (leaf.data_type(), column.physical_type(), written_type) {
             // Spark and Hive write timestamps as `INT96`. Read them as microseconds, because nanoseconds silently wrap
             // around before 1677 and after 2262.
@@ -53,10 +57,17 @@ pub(super) fn corrected(footer: ParquetMetaData) -> Result<(Metadata, ArrowReade
             (DataType::Date64, Physical::INT32, _) => DataType::Date32,
             (other, ..) => other.clone(),
         };
-        annotations::annotated(leaf.clone().with_data_type(data_type), column.converted_type())
+        let mut field = annotations::annotated(leaf.with_data_type(data_type), column.converted_type());
+
+        // Only dictionaries of text and bytes are read as they were written. Others get the order of their rows.
+        if field.dict_is_ordered() == Some(true) && column.physical_type() != Physical::BYTE_ARRAY {
+            has_lost_order = true;
+            field = field.with_dict_is_ordered(false);
+        }
+        field
     });
 
-    if fields == *metadata.schema().fields() {
+    if !has_lost_order && fields == *metadata.schema().fields() {
         return Ok((entries, metadata));
     }
 
