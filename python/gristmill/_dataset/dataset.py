@@ -74,7 +74,7 @@ from gristmill._operators import (
 from gristmill._operators.base import Operator
 from gristmill._plan import explain, nodes
 from gristmill._plan.captures import FunctionCapture
-from gristmill._plan.graph import PAIRED, STORED, Files
+from gristmill._plan.graph import PAIRED, UNKEYED, Files
 from gristmill._plan.nodes import Node
 
 if TYPE_CHECKING:
@@ -714,8 +714,9 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         node = self._node
         schema = self._action().schema_of(node)
         if not schema.is_closed:
-            stored = self._run(self._action(), STORED)
-            node = Node(nodes.ReadStored(stored))
+            # A cache remembers which columns come from CSV, and their categories.
+            node = Node(nodes.Require([]), (node,), is_cached=True)
+            self._run(self._action(), combine.Count(), UNKEYED, node=node)
             schema = self._action().schema_of(node)
 
         names = list(schema.columns)
