@@ -53,7 +53,7 @@ impl<'p> Outputs<'p> {
 
     /// The first output that has some of `files`, while a folder around it has others that are in no further output.
     pub fn first_among_others<'f>(&self, files: impl Iterator<Item = &'f str>) -> Option<&'f str> {
-        if self.folders.iter().all(|folder| folder.is_empty()) {
+        if self.with_parts.iter().all(|folder| folder.is_empty()) {
             return None;
         }
 
@@ -69,7 +69,7 @@ impl<'p> Outputs<'p> {
         for (slash, _) in file.rmatch_indices('/') {
             let (_, name) = split_file(&file[..slash]);
             let folder = &file[..=slash];
-            if !name.contains('=') && self.folders.contains(folder) {
+            if !name.contains('=') && self.with_parts.contains(folder) {
                 return folder;
             }
         }
