@@ -207,6 +207,11 @@ def reduce(key, words):
         ("def map(line): return ('a', 1), (2, 3)", "yield key, value"),
         ("def map(line): yield line, 1\ndef reduce(key, values): sum(values)", "return None"),
         ("def map(line): yield line, 1\ndef reduse(key, values): return sum(values)", "rename it"),
+        (
+            "import gristmill\ndef half(key, n):\n    gristmill.counter('left', 'large')\n    yield key, n\n"
+            "steps = [step(map=half), step(map=half, repeat=until('left:lrage', most=9))]",
+            "but counts 'left:large'",
+        ),
     ],
 )
 def test_a_job_file_with_an_unclear_result_is_refused(code: str, message: str) -> None:

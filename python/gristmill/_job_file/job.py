@@ -13,6 +13,7 @@ import warnings
 from typing import Any, Callable
 
 from gristmill._job_file import operators, shadowed_builtins, state, steps
+from gristmill._job_file.counter_names import check_counters
 from gristmill._operators.base import Operator
 from gristmill._operators.chains import Chain, Work
 from gristmill._script.failures import UserError
@@ -69,6 +70,7 @@ class Job:
                 self.graph = steps.Graph(module.__dict__)
             except TypeError as error:
                 raise UserError(error) from None
+            check_counters(name, source, self.graph.steps)
         else:
             self.find_functions(module, name)
             check_reduce(name, source, self.reduce)

@@ -254,7 +254,7 @@ steps = [step(map=split, reduce=number), step(name='halves', map=halve, repeat={
         ("until('left:large', most=9)", 4, "a\t2\nb\t0\n", ""),
         ("until(lambda before, after: before - after < 2, most=9)", 5, "a\t1\nb\t0\n", ""),
         ("until(lambda before, after: False, most=3)", 3, "a\t5\nb\t0\n", "step halves has not converged in round 3"),
-        ("until('left:lrage', most=9)", 1, "a\t20\nb\t1\n", "nothing counted left:lrage"),
+        ("until('no:other', most=9)", 1, "a\t20\nb\t1\n", "nothing counted no:other"),
     ] {
         let report = report(&f, &code(repeat), "in");
         assert_eq!((f.out("cat out"), &report["steps"][1]["rounds"]), (want.into(), &json!(rounds)), "{repeat}");
