@@ -6,6 +6,7 @@
 //! Both methods compare keys by their encodings. Keys whose type has a custom [`Order`] are additionally sorted by that
 //! order in a merge step.
 
+use std::any::{Any, type_name};
 use std::borrow::Borrow;
 use std::ops::Add;
 use std::sync::Arc;
@@ -24,6 +25,22 @@ pub(super) fn least<V: PartialOrd>(a: V, b: V) -> V {
 
 pub(super) fn greatest<V: PartialOrd>(a: V, b: V) -> V {
     if b > a || is_nan(&b) { b } else { a }
+}
+
+/// Panics if `V` is a primitive integer that cannot hold `a + b`. In a release build, `+` would wrap.
+#[inline]
+pub(super) fn check_sum<V: Any>(a: &V, b: &V) {
+    let a: &dyn Any = a;
+    let b: &dyn Any = b;
+    macro_rules! check {
+        ($($integer:ty),*) => {$(
+            if let (Some(a), Some(b)) = (a.downcast_ref::<$integer>(), b.downcast_ref::<$integer>()) {
+                let name = type_name::<V>();
+                assert!(a.checked_add(*b).is_some(), "a sum overflows {name}; convert the values to a wider type first");
+            }
+        )*};
+    }
+    check!(u8, u16, u32, u64, u128, usize, i8, i16, i32, i64, i128, isize);
 }
 
 impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
@@ -52,13 +69,16 @@ impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
         self.reduced(Operation::here("reduce_by_key"), f)
     }
 
-    /// Sums the values of each key.
+    /// Sums the values of each key. The job fails if a sum of primitive integers overflows.
     #[track_caller]
     pub fn sum_by_key(&self) -> Self
     where
         V: Add<Output = V>,
     {
-        self.reduced(Operation::here("sum_by_key"), V::add)
+        self.reduced(Operation::here("sum_by_key"), |a, b| {
+            check_sum(&a, &b);
+            a + b
+        })
     }
 
     /// Finds the minimum value of each key. If any value is NaN, the result is NaN.

@@ -3,7 +3,7 @@
 use std::io::{self, Write as _};
 use std::iter::Sum;
 
-use super::by_key::{greatest, least};
+use super::by_key::{check_sum, greatest, least};
 use super::{Dataset, Item, Record, rows};
 use crate::error::Error;
 use crate::row::display;
@@ -32,13 +32,16 @@ impl<T: Item + ?Sized> Dataset<T> {
 }
 
 impl<T: Record> Dataset<T> {
-    /// The sum of the records.
+    /// The sum of the records. The job fails if a sum of primitive integers overflows.
     #[track_caller]
     pub fn sum(&self) -> Result<T, Error>
     where
         T: Sum,
     {
-        let total = self.reduce(|a, b| [a, b].into_iter().sum())?;
+        let total = self.reduce(|a, b| {
+            check_sum(&a, &b);
+            [a, b].into_iter().sum()
+        })?;
         // Without records, the empty sum supplies the zero of `T`.
         Ok(total.into_iter().sum())
     }

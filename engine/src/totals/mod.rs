@@ -20,7 +20,7 @@ mod table;
 
 use serde::Deserialize;
 
-use crate::row::{Batch, Value};
+use crate::row::Value;
 pub use compare::compare_scalars;
 pub use exact::two_sum;
 pub use keys::Keys;
@@ -87,16 +87,7 @@ impl Totals {
         read.filter(|name| !self.optional.contains(name)).cloned().collect()
     }
 
-    /// The first column whose least or greatest cell is wanted, but whose categories have an order of their own.
-    pub fn column_with_own_order(&self, batch: &Batch) -> Option<&str> {
-        batch.column_with_own_order()?;
-
-        let is_extreme = |aggregate: &&Aggregate| matches!(aggregate.function, Function::Min | Function::Max);
-        let mut names = self.aggregates.iter().filter(is_extreme).filter_map(|aggregate| aggregate.column.as_deref());
-        names.find(|name| batch.select(&[name]).is_some_and(|column| column.column_with_own_order().is_some()))
-    }
-
-    /// The argument of [`Batch::describe_types`] for the `untyped` columns.
+    /// The argument of [`crate::row::Batch::describe_types`] for the `untyped` columns.
     fn carried_types(&self) -> Vec<(&str, &str, bool)> {
         let mut columns: Vec<_> = self.keys.iter().map(|name| (name.as_str(), name.as_str(), false)).collect();
         for Aggregate { name, function, column, .. } in &self.aggregates {

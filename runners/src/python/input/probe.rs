@@ -2,8 +2,10 @@
 //! share one table, and each receives only the pairs that the join keeps.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::sync::Arc;
 
+use gristmill_engine::error::Advice;
 use gristmill_engine::format::records;
 use gristmill_engine::mem::multimap::{Builder, Multimap};
 
@@ -25,8 +27,10 @@ pub(crate) struct Table {
 /// Detects a join that finds no match because its sources have keys of different types.
 #[derive(Clone, Default)]
 pub(crate) struct KeyTypes {
-    /// The type of the first key of each source, by the source's number.
-    first: BTreeMap<usize, String>,
+    /// The [family](family_of) and the type of the first key of each source, by the source's number.
+    first: BTreeMap<usize, (Option<u8>, String)>,
+    /// Whether one source has keys of several types. Its user then means them to differ.
+    is_mixed: bool,
     pub(super) has_match: bool,
 }
 
@@ -49,25 +53,45 @@ impl KeyTypes {
         if self.has_match {
             return;
         }
-        if !is_matched && self.first.contains_key(&source) {
+        if !is_matched && let Some((first_family, _)) = self.first.get(&source) {
+            let family = family_of(key);
+            self.is_mixed |= family.is_some() && family != *first_family;
             return;
         }
         if let Some(name) = key::type_name(key) {
             self.has_match = is_matched;
-            self.first.insert(source, name);
+            self.first.insert(source, (family_of(key), name));
         }
     }
 
-    pub(crate) fn note(&self) -> Option<String> {
-        let types: BTreeSet<_> = self.first.values().map(String::as_str).collect();
-        if self.has_match || types.len() <= 1 {
+    pub(crate) fn mismatch(&self) -> Option<Mismatch> {
+        let types: BTreeSet<_> = self.first.values().map(|(_, name)| name.clone()).collect();
+        if self.has_match || self.is_mixed || types.len() <= 1 {
             return None;
         }
+        Some(Mismatch { types: Vec::from_iter(types) })
+    }
+}
 
-        let types = Vec::from_iter(types).join(" and ");
-        Some(format!(
-            "a join finds no match between keys of the types {types}; convert them in map, as in int(row[\"id\"])"
-        ))
+/// The sides of a join have keys of these different types.
+pub(crate) struct Mismatch {
+    types: Vec<String>,
+}
+
+impl fmt::Display for Mismatch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let types = self.types.join(" and ");
+        write!(f, "a join cannot match keys of the types {types}; {}", Advice::ConvertKeys)
+    }
+}
+
+/// Tells text, bytes and tuples from numbers by the first byte of a key, which is quicker than naming its type. `None`
+/// for Python's None.
+fn family_of(key: &[u8]) -> Option<u8> {
+    match *key.first()? {
+        mark::NONE => None,
+        family @ (mark::STR | mark::BYTES | mark::TUPLE) => Some(family),
+        _ => Some(mark::INT),
     }
 }
 

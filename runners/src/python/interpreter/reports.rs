@@ -51,12 +51,6 @@ impl Notes {
         }
     }
 
-    /// Issues a `GristmillWarning` that originates in this program. `issue` in `_script/user_warnings.py` reads the data.
-    pub(crate) fn warn(&self, text: &str, observer: &dyn Observer) {
-        let data = serde_json::json!([text, ["gristmill:GristmillWarning"], "gristmill", 0, "gristmill"]);
-        self.add_warning(&format!("GristmillWarning: {}\n{data}", text.replace('\n', " ")), observer);
-    }
-
     /// Like [`Notes::add`], for a warning. `warning` is a line of text followed by JSON data.
     pub(crate) fn add_warning(&self, warning: &str, observer: &dyn Observer) {
         let Some((text, data)) = warning.split_once('\n') else { return };

@@ -3,6 +3,7 @@
 use std::borrow::Borrow;
 
 use gristmill_engine::convert::Encoder;
+use gristmill_engine::error::Advice;
 use gristmill_engine::format::records;
 use gristmill_engine::row::{Batch, Value};
 use gristmill_engine::runner::Counters;
@@ -17,7 +18,7 @@ use super::views::View;
 use crate::python::codec::inference::Inference;
 use crate::python::codec::marshal::{Reader, begin, mark};
 use crate::python::codec::{key, pairs, tags};
-use crate::python::plan::{End, Needed};
+use crate::python::plan::{Doubts, End, Needed};
 
 /// Alignment in bytes of each [`End::Stream`] frame and of its content, as Arrow recommends.
 const ALIGNMENT: usize = 64;
@@ -50,8 +51,7 @@ pub(crate) struct Outlet {
     gathered: Gathered,
     /// The last metadata-only batch in its stored form, kept to skip duplicates.
     metadata: Vec<u8>,
-    /// A warning for the user.
-    pub(crate) warning: Option<String>,
+    pub(crate) doubts: Doubts,
     record: Vec<u8>,
 }
 
@@ -83,6 +83,21 @@ impl Outlet {
     /// Lets the outlet drop the records that are not `needed`.
     pub(crate) fn keeping(self, needed: Option<Needed>) -> Self {
         Self { pruner: needed.map(Pruner::new), ..self }
+    }
+
+    pub(crate) fn with_doubts(self, doubts: Doubts) -> Self {
+        Self { doubts, ..self }
+    }
+
+    /// Fails if a column that the plan orders by its values has categories in another order.
+    fn check_orders(&self, batch: &Batch) -> Result<(), String> {
+        for name in &self.doubts.doubted_columns {
+            let column = batch.select(&[name]);
+            if column.is_some_and(|column| column.column_with_own_order().is_some()) {
+                return Err(format!("the column '{name}' has ordered categories; {}", Advice::StoreCategories));
+            }
+        }
+        Ok(())
     }
 
     /// Bounds the bytes with which it combines rows.
@@ -119,13 +134,7 @@ impl Outlet {
         if let Some(census) = &mut self.census {
             return census.batch(batch);
         }
-        if let End::Totals(totals) = &self.end
-            && let Some(name) = totals.column_with_own_order(batch)
-        {
-            let text =
-                format!("min and max compare the values of the column '{name}', not the order of its categories");
-            self.warning.get_or_insert(text);
-        }
+        self.check_orders(batch)?;
         if let Some(totals) = &mut self.totals {
             return totals.add_batch(batch, out);
         }
@@ -212,15 +221,6 @@ impl Outlet {
 
     fn pack_by_columns(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), String> {
         let keys = batch.select(&self.needed_columns).ok_or(INVALID)?;
-        if matches!(self.end, End::Order(_)) && self.warning.is_none() {
-            self.warning = keys.column_with_own_order().map(|name| {
-                format!(
-                    "sort_by compares the values of the column '{name}', not the order of its categories; for that order, write \
-                     sort_by(lambda row: categories.index(row['{name}']))"
-                )
-            });
-        }
-
         let columns = (0..self.needed_columns.len()).map(|n| keys.column(n)).collect::<Result<Vec<_>, _>>()?;
         let write_key = |outlet: &mut Self, row: usize| {
             let cells = columns.iter().map(|column| column.cell(row));

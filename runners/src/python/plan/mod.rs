@@ -20,7 +20,7 @@ use serde::Deserialize;
 
 pub(crate) use join::{ByName, LEFT, RIGHT};
 use native::Native;
-pub(crate) use route::{End, Needed, Read, Route, Takes};
+pub(crate) use route::{Doubts, End, Needed, Read, Route, Takes};
 pub(crate) use sort::Descends;
 
 /// Maximum actors of a function on one machine, as in `_dataset/options.py`.
@@ -228,7 +228,8 @@ impl Plan {
         job.division = Division::default();
         job.has_even_tasks = true;
         job.parts_by_size = true;
-        if self.maps_whole_parts(pass) {
+        let keeps_tasks = self.route(pass, Stage::Map).is_some_and(|route| route.keeps_tasks);
+        if keeps_tasks || self.maps_whole_parts(pass) {
             // No part reaches this minimum size of a task, so none is split.
             job.division.least = Some(u64::MAX);
         }

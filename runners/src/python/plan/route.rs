@@ -28,6 +28,21 @@ pub(crate) struct Route {
     pub(crate) may_need_actors: bool,
     /// Set if the sort that reads the task's records needs only some of them.
     pub(crate) needed: Option<Needed>,
+    /// Whether each stored part is one task, so that a sample chooses the same records as if they were not stored.
+    pub(crate) keeps_tasks: bool,
+    #[serde(flatten)]
+    pub(crate) doubts: Doubts,
+}
+
+/// Which keys a task must check, because the plan does not know their types. If a check fails, the caller inspects all
+/// keys and plans the job anew.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Doubts {
+    /// The columns that the plan orders by their values. They must not have categories in another order.
+    pub(crate) doubted_columns: Vec<String>,
+    /// Whether the plan has checked that the keys of the task's join can match.
+    pub(crate) trusts_keys: bool,
 }
 
 /// The records of a task that a sort needs.
