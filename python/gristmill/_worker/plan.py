@@ -38,12 +38,6 @@ if TYPE_CHECKING:
 # is the oldest version that still runs.
 VERSION = 14
 OLDEST = 5
-# The version of a plan that uses nothing newer, so that workers of earlier releases can run it.
-USUAL = 8
-# The first version with shares of a concurrency.
-SHARES = 9
-# The first version that finds saved calls by their function and argument.
-IDENTITIES = 13
 # The first version for which `ActorConfig.has_recent_caller` holds.
 RECENT_CALLER = 13
 # Environment variables that the program sets, and that the caller's environment must not override.
@@ -150,16 +144,6 @@ class Plan:
         keys = self.keys.get(name, {})
         identities = None if self.identities is None else self.identities.get(name, {})
         return Work(Chain(operators, keys, self.actor_config, identities, self.policy))
-
-
-def version_for(chains: Mapping[str, Sequence[Operator]], has_shares: bool) -> int:
-    """The lowest version that can hold a plan."""
-    needed = [USUAL]
-    for chain in chains.values():
-        needed.extend(operator.plan_version for operator in chain)
-    if has_shares:
-        needed.append(SHARES)
-    return max(needed)
 
 
 def versions(version: int = VERSION) -> str:
