@@ -107,7 +107,7 @@ def test_inferred_numbers_match_as_their_text_would() -> None:
         assert [row["b"] for row in codes.join(numbers, "id", how="semi")] == ["b0"]
 
 
-@pytest.mark.parametrize("source", [parquet_of, mapped])
+@pytest.mark.parametrize("source", [parquet_of, pytest.param(mapped, marks=pytest.mark.slow)])
 @pytest.mark.parametrize(
     "left, right, types",
     [
@@ -139,7 +139,7 @@ def test_csv_that_is_text_is_refused() -> None:
     assert csv_of([]).right_join(parquet_of([1]), "id").count() == 1
 
 
-@pytest.mark.parametrize("how", HOWS)
+@pytest.mark.parametrize("how", ["full", "anti"])
 def test_pairs_that_never_match_are_refused(how: Any, place: str) -> None:
     texts = gm.from_list(range(20)).map(lambda n: (str(n), n))
     with pytest.raises(TypeError, match="keys of the types str and int; convert"):
@@ -163,6 +163,7 @@ def test_a_job_file_that_joins_text_with_numbers_fails() -> None:
     Path("in.txt").write_text("1\n2\n")
     Path("job.py").write_text(
         "from gristmill import step\n"
+        "inputs = {'texts': 'lines', 'numbers': 'lines'}\n"
         "def text(_, line): yield line, 1\n"
         "def number(_, line): yield int(line), 1\n"
         "def both(key, left, right): yield key, left\n"

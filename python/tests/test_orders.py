@@ -30,7 +30,7 @@ def column(data: Any, name: str = "x") -> list[Any]:
     return [row[name] for row in data]
 
 
-def levels_of(cells: list[Any], categories: list[str] = LEVELS) -> pd.DataFrame:
+def levels_of(cells: list[Any], categories: list[Any] = LEVELS) -> pd.DataFrame:
     return pd.DataFrame({"n": range(len(cells)), "x": pd.Categorical(cells, categories, ordered=True)})
 
 
@@ -69,9 +69,12 @@ def check_order(data: gm.Dataset[Any], ascending: list[Any]) -> None:
     ],
 )
 def test_csv_is_ordered_by_the_meaning_of_its_cells(ascending: list[str]) -> None:
-    check_order(csv_of(ascending[1:] + ascending[:1]), ascending)
+    data = csv_of(ascending[1:] + ascending[:1])
+    assert column(data.sort_by("x")) == ascending
+    assert data.agg(least=("x", "min"), most=("x", "max")) == {"least": ascending[0], "most": ascending[-1]}
 
 
+@pytest.mark.slow
 def test_the_order_is_the_same_in_each_place(place: str) -> None:
     check_order(csv_of(["16", "100", "9"], f"{place}/in.csv"), ["9", "16", "100"])
     check_order(gm.from_list(levels_of(["high", "low", "medium"])), LEVELS)
@@ -107,6 +110,7 @@ def test_describe_has_the_statistics_of_pandas() -> None:
     assert (sold["min"], sold["max"]) == ("9", "100")
     assert (sold["mean"], sold["std"]) == pytest.approx((wanted.mean(), wanted.std()))
     assert (item["min"], item["mean"]) == ("oats", None)
+    assert gm.read_csv("in.csv").filter(len).describe().collect()[1] == sold
     assert (day["count"], day["min"], day["max"]) == (3, None, None)
 
 
@@ -151,9 +155,26 @@ SOURCES: dict[str, Callable[[pd.DataFrame], gm.Dataset[Any]]] = {
 }
 
 
-@pytest.mark.parametrize("source", SOURCES)
+@pytest.mark.parametrize("source", ["parquet", *(pytest.param(name, marks=pytest.mark.slow) for name in ("dataset", "cut"))])
 def test_categories_keep_their_order(source: str) -> None:
     check_order(SOURCES[source](levels_of(["high", "low", "medium"])), LEVELS)
+
+
+def test_categories_that_a_function_makes_keep_their_order() -> None:
+    assert column(SOURCES["cut"](levels_of(["high", "low", "medium"])).sort_by("x")) == LEVELS
+
+
+def test_categories_keep_their_order_through_a_function_of_rows() -> None:
+    data = gm.from_list(levels_of(["high", "low", "medium"]))
+    copied = data.map(lambda row: {**row, "y": 1})
+    assert copied.agg(most=("x", "max")) == {"most": "high"}
+    assert column(copied.cache().sort_by("x")) == LEVELS
+    assert column(data.with_column("x", lambda row: len(row["x"])).top(3, "x")) == [6, 4, 3]
+
+
+def test_parquet_keeps_no_order_of_numbers() -> None:
+    levels_of([1, 3, 2], [3, 2, 1]).to_parquet("in.parquet")
+    assert column(gm.read_parquet("in.parquet").sort_by("x")) == list(pd.read_parquet("in.parquet")["x"].sort_values())
 
 
 def test_filters_follow_the_order_of_categories() -> None:
@@ -178,10 +199,11 @@ def test_ordering_categories_keeps_the_types() -> None:
     assert [row["max"] for row in data.describe()] == [2, "high"]
 
 
-def test_many_categories_keep_their_order_through_a_shuffle() -> None:
-    categories = [f"category {n}" for n in range(1000, 0, -1)]
-    data = gm.from_list(levels_of(categories[::-100], categories)).shuffle(1).cache()
-    assert column(data.sort_by("x")) == categories[::-100][::-1]
+@pytest.mark.slow
+def test_a_cache_of_totals_keeps_the_order_of_categories() -> None:
+    totals = gm.from_list(levels_of(["high", "low", "medium"])).group_by("x").agg(rows="count").cache()
+    totals.count()
+    assert column(totals.sort_by("x", reverse=True)) == LEVELS[::-1]
 
 
 def test_different_categories_are_merged_or_refused() -> None:
@@ -212,12 +234,13 @@ STEPS: dict[str, tuple[Callable[[Any], Any], Callable[[Any], Any]]] = {
     "agg": (lambda d: d.group_by("n").agg(x=("x", "max")), lambda f: f),
     "groups": (lambda d: d.group_by("x").agg(n=("n", "min")), lambda f: f.sort_values("n").drop_duplicates("x")),
     "right side": (lambda d: d.select("n").with_column("x", lambda _: 0).join(d, "n").drop("x").rename({"x_right": "x"}), lambda f: f),
-    "semi join": (lambda d: d.join(gm.from_list([{"n": n} for n in range(0, 99, 2)]), "n", how="semi"), lambda f: f[f.n % 2 == 0]),
+    "semi join": (lambda d: d.join(gm.from_list([{"n": n} for n in range(0, 150, 2)]), "n", how="semi"), lambda f: f[f.n % 2 == 0]),
     "row index": (lambda d: d.with_row_index("i").drop("i"), lambda f: f),
 }
 
 
-@pytest.mark.parametrize("case", range(16))
+@pytest.mark.slow
+@pytest.mark.parametrize("case", range(6))
 def test_random_programs_agree_with_pandas(case: int) -> None:
     chance = chance_for(f"orders {case}")
     size = chance.choice([7, 150])

@@ -168,7 +168,7 @@ def test_describe_takes_columns_of_any_type(hide: Callable[[Any], Any]) -> None:
 def test_mistakes_are_named(totals: dict[str, Any], kind: type[Exception], message: str) -> None:
     Path("in.csv").write_text("key,x\na,1.4\na,0.2\n")
     with pytest.raises(kind, match=message):
-        gm.read_csv("in.csv").group_by("key").agg(**totals).collect()
+        gm.read_csv("in.csv", types=str).group_by("key").agg(**totals).collect()
 
 
 def test_a_row_that_lacks_a_column_is_the_record_of_the_error() -> None:

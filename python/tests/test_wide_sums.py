@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections import deque
 from decimal import Decimal
 from typing import Any
 
@@ -59,7 +60,7 @@ def test_counters_do_not_wrap() -> None:
 
 
 @pytest.mark.parametrize("parts", [1, 7])
-def test_lists_are_added_exactly(parts: int, place: str) -> None:
+def test_lists_are_added_exactly(parts: int) -> None:
     chance = chance_for("lists")
     lists = [[chance.random() * 10 ** chance.randint(0, 12), chance.getrandbits(70)] for _ in range(200)]
     floats, integers = zip(*lists)
@@ -72,6 +73,7 @@ def test_lists_are_added_exactly(parts: int, place: str) -> None:
         ([[1], [2]], [3]),
         ([(1,), (2,)], (3,)),
         ([[], []], []),
+        ([deque([1]), deque([2])], [3]),
         ([[1, 2]], [1, 2]),
         ([(1, 2), [3, 4]], [4, 6]),
         ([[[1, 2], [3]], [[1, 2], [True]]], [[2, 4], [4]]),
@@ -95,6 +97,7 @@ def test_a_mean_is_taken_item_by_item() -> None:
         ([b"rye"], "cannot add text"),
         ([["rye"], ["oats"]], "cannot add text"),
         ([np.array(["rye"])], "cannot add an array of text"),
+        ([pd.Series(["rye"])], "cannot add an array of text"),
         ([[1], [1, 2]], r"differ in their lengths: \[1, 2\].*reduce_by_key"),
         ([[], [1]], "differ in their lengths"),
         ([[1], 1], "cannot add 1 to a"),

@@ -156,7 +156,7 @@ def has_custom_method(cls: Any, method: str) -> bool:
     function = getattr(cls, method)
     if not isinstance(function, types.FunctionType):
         return False
-    if function.__module__ in ("uuid", "datetime", "decimal"):
+    if function.__module__ in ("uuid", "datetime", "decimal", "gristmill._codec.moments"):
         return False
 
     # Ignore methods that `dataclasses` generated.

@@ -79,6 +79,8 @@ class Reading(NamedTuple):
     # The kind of key that a cell must be, as in `key_kinds.py`. Empty for any that can be ordered.
     kind: str = ""
     categories: tuple[Any, ...] = ()
+    # Whether a cell may be none of the categories, because a function may have changed it.
+    is_lenient: bool = False
 
 
 def parser_of(reading: Reading) -> Read:
@@ -107,7 +109,7 @@ def parser_of(reading: Reading) -> Read:
 def reader_of(reading: Reading) -> Read:
     """A function that gives a cell's meaning. A text that it cannot parse stays as it is."""
     if reading.layout == "categories":
-        return rank_reader(reading.categories)
+        return rank_reader(reading.categories, reading.is_lenient)
     if reading.layout == "text":
         return lambda cell: None if cell is None else str(cell)
     if reading.layout == "nothing":
@@ -127,13 +129,15 @@ def reader_of(reading: Reading) -> Read:
     return read
 
 
-def rank_reader(categories: tuple[Any, ...]) -> Read:
+def rank_reader(categories: tuple[Any, ...], is_lenient: bool) -> Read:
     ranks = {as_tuples(category): rank for rank, category in enumerate(categories)}
 
-    def read(cell: Any) -> int | None:
+    def read(cell: Any) -> Any:
         if cell is None:
             return None
         rank = ranks.get(cell if type(cell) is str else as_tuples(cell))
+        if rank is None and is_lenient:
+            return cell
         if rank is None:
             raise ValueError(
                 f"{cell!r} is not among the ordered categories of its column; "

@@ -4,6 +4,8 @@ wrapping.
 
 from __future__ import annotations
 
+from array import array
+from collections import deque
 from datetime import timedelta
 from decimal import Decimal
 from typing import Any, Sequence
@@ -34,7 +36,7 @@ def as_summand(value: Any) -> Any:
         )
     if isinstance(value, tuple):
         return tuple(map(as_summand, value))
-    if isinstance(value, list):
+    if isinstance(value, (list, deque, array)):
         return list(map(as_summand, value))
 
     if getattr(value, "shape", None) == () and kind_of(value) in NUMERIC_KINDS:
@@ -61,7 +63,7 @@ def widened(value: Any) -> Any:
         return value.float() if value.element_size() < 4 else value
 
     kind = kind_of(value)
-    if kind in ("U", "S"):
+    if kind in ("U", "S", "T") or (kind == "O" and has_text(value)):
         raise TypeError(f"a sum cannot add an array of text such as {shown(value)}")
     if kind not in NUMERIC_KINDS or not hasattr(value, "astype"):
         return value
@@ -74,6 +76,10 @@ def widened(value: Any) -> Any:
     if kind == "u" and value.dtype.itemsize == 8 and value.size and value.max() > MAX_INT64:
         return value.astype(object)
     return value if value.dtype == "int64" else value.astype("Int64" if is_nullable else "int64")
+
+
+def has_text(objects: Any) -> bool:
+    return any(isinstance(item, (str, bytes)) for item in getattr(objects, "flat", objects))
 
 
 def added(a: Any, b: Any) -> Any:

@@ -21,7 +21,6 @@ from gristmill._task.writer import Record, Records
 class CellOperator(RowOperator):
     """Reads the columns `reads`. It calls no function of the user."""
 
-    plan_version = 14
     reads: Sequence[str]
 
     def proof(self, others: Sequence[object] = ()) -> Proof:
@@ -146,16 +145,21 @@ class Candidate(Meaning):
     def cell_for(self, row: Row) -> Any:
         cell = row.get(self.source)
         meaning = self.read(cell)
-        if meaning is None or self.reading.categories:
+        if meaning is None or ranks_suffice(self.reading):
             return meaning
         return meaning, cell
+
+
+def ranks_suffice(reading: Reading) -> bool:
+    """Whether a cell can be restored from its meaning. Unlike pairs, ranks can stay in a table."""
+    return bool(reading.categories) and not reading.is_lenient
 
 
 class Winner(DerivedColumn):
     def __init__(self, name: str, reading: Reading) -> None:
         self.name = name
         self.reads = [name]
-        self.categories = reading.categories
+        self.categories = reading.categories if ranks_suffice(reading) else ()
 
     def cell_for(self, row: Row) -> Any:
         candidate = row[self.name]

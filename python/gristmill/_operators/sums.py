@@ -35,8 +35,6 @@ COUNT = "gristmill:count"
 class Summands(Each):
     """Gives all records one key. With `counts`, it counts them under a second key."""
 
-    plan_version = 12
-
     def __init__(self, counts: bool) -> None:
         self.counts = counts
 

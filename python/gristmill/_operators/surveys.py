@@ -49,8 +49,6 @@ class Fits:
 class Texts(Each):
     """Gives a list with each row's cells in these columns. A cell that is no text becomes None."""
 
-    plan_version = 14
-
     def __init__(self, names: Sequence[str]) -> None:
         self.names = names
 
@@ -62,8 +60,6 @@ class Texts(Each):
 
 
 class Survey(Operator):
-    plan_version = 14
-
     def result(self) -> Any:
         raise NotImplementedError
 

@@ -7,7 +7,7 @@ for a total. Its cells stay as they are. All other columns are ordered by the pr
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
-from typing import Any, NamedTuple, Sequence
+from typing import Any, Iterator, NamedTuple, Sequence
 
 from gristmill._codec.keys import as_tuples
 from gristmill._codec.readings import DATE_LAYOUTS, NUMBER_LAYOUTS, Reading
@@ -17,7 +17,8 @@ from gristmill._plan import nodes
 from gristmill._plan.inspection import PLAIN_NUMBERS, Fitting, Inspector
 from gristmill._plan.nodes import Node, Schema
 from gristmill._plan.origins import Origin, earlier_columns, origins_of
-from gristmill._plan.schema import Depth
+from gristmill._plan.reshaped import fields_in
+from gristmill._plan.schema import Depth, Resolver
 
 NUMBERS = (PLAIN_NUMBERS, "1,234.5", "1.234,5")
 # Dates in ISO 8601 need no reading, because their text is in order.
@@ -66,23 +67,26 @@ def orders_of(
 ) -> Orders:
     """The orders of a node's columns. `has_checks` is false if no task can check them."""
     origins = {name: origins_of(inspector.resolver, node, name) for name in names}
-    texts = {name: undeclared_among(inspector, origins[name]) for name in names}
+    texts = {name: texts_among(inspector, origins[name]) for name in names}
     fittings = inspector.fitting([origin for name in names for origin in texts[name]], CANDIDATES)
 
     orders = Orders({}, [], {})
     for name in origins:
         dictionaries: list[tuple[Any, ...]] = []
         is_known = True
+        is_lenient = False
         for origin in origins[name]:
             must_know = inspector.resolver.inspects_keys
             must_know |= not has_checks and may_have_categories(origin)
             found = inspector.dictionaries_of(origin, must_know)
-            dictionaries += found or ()
+            inherited = [] if found else inherited_dictionaries(inspector, origin)
+            dictionaries += found or inherited
             is_known &= found is not None
+            is_lenient |= bool(inherited) or is_cached_category(origin)
 
         try:
             if dictionaries:
-                reading = reading_of_categories(name, dictionaries)
+                reading = reading_of_categories(name, dictionaries, is_lenient)
             else:
                 reading = reading_of_texts(inspector, name, texts[name], fittings)
         except AmbiguousOrder as error:
@@ -94,6 +98,35 @@ def orders_of(
         elif not is_known:
             orders.doubted.append(name)
     return orders
+
+
+def is_cached_category(origin: Origin) -> bool:
+    operation = origin.node.operation
+    return isinstance(operation, nodes.ReadStored) and origin.name in operation.schema.categories
+
+
+def inherited_dictionaries(inspector: Inspector, last: Origin) -> list[tuple[Any, ...]]:
+    """The categories that a column had before functions that see only its values."""
+    assert last.name is not None, "only columns have categories"
+    found: list[tuple[Any, ...]] = []
+    waiting = [last]
+    seen = {last}
+    while waiting:
+        origin = waiting.pop()
+        operation = origin.node.operation
+        if isinstance(operation, nodes.MapGroups):
+            operation = operation.call
+
+        if isinstance(operation, nodes.Call):
+            if operation.returns is None and not may_have_categories(origin):
+                earlier = origins_of(inspector.resolver, origin.node.inputs[0], str(origin.name))
+                waiting += [other for other in earlier if other not in seen]
+                seen.update(earlier)
+        elif origin is not last and not origin.node.inputs:
+            is_list = isinstance(operation, nodes.ReadStored) and not operation.is_table
+            if not is_list or is_cached_category(origin):
+                found += inspector.dictionaries_of(origin, must_know=False) or ()
+    return found
 
 
 def may_have_categories(origin: Origin) -> bool:
@@ -115,6 +148,12 @@ def undeclared_among(inspector: Inspector, origins: list[Origin]) -> list[Origin
     if any("str" in (inspector.known_kinds(origin) or ()) for origin in others):
         return []
     return undeclared
+
+
+def texts_among(inspector: Inspector, origins: list[Origin]) -> list[Origin]:
+    """Those of `undeclared_among` that may have text. Inference or a folder types the others."""
+    undeclared = undeclared_among(inspector, origins)
+    return [origin for origin in undeclared if "str" in (inspector.known_kinds(origin) or ["str"])]
 
 
 def reading_of_texts(
@@ -155,10 +194,13 @@ def chosen_reading(
     return next(iter(layouts.values()), None)
 
 
-def reading_of_categories(name: str, dictionaries: list[tuple[Any, ...]]) -> Reading | None:
+def reading_of_categories(
+    name: str, dictionaries: list[tuple[Any, ...]], is_lenient: bool = False
+) -> Reading | None:
     if all(map(is_sorted, dictionaries)):
         return None
-    return Reading("categories", categories=merged_categories(name, dictionaries))
+    categories = merged_categories(name, dictionaries)
+    return Reading("categories", categories=categories, is_lenient=is_lenient)
 
 
 def is_sorted(categories: tuple[Any, ...]) -> bool:
@@ -261,20 +303,34 @@ def with_orders(inspector: Inspector, node: Node, schema: Schema) -> Schema:
 
     undeclared = set()
     categories = {}
-    for name in columns:
-        origins = []
-        for input_, old_name in earlier_columns(resolver, node, name) or ():
-            origins += origins_of(resolver, input_, old_name)
-        if not node.inputs:
-            origins = [Origin(node, name)]
+    for name in dict.fromkeys([*columns, *ordered_names(resolver, node)]):
+        origins = [Origin(node, name)]
+        earlier = earlier_columns(resolver, node, name)
+        if earlier is not None:
+            origins = [origin for column in earlier for origin in origins_of(resolver, *column)]
 
         if undeclared_among(inspector, origins):
             undeclared.add(name)
 
         dictionaries: list[tuple[Any, ...]] = []
         for origin in origins:
-            if not origin.node.inputs:
+            if origin.node.inputs:
+                dictionaries += inherited_dictionaries(inspector, origin)
+            else:
                 dictionaries += inspector.dictionaries_of(origin, must_know=False) or ()
         if dictionaries:
             categories[name] = dictionaries
     return replace(schema, undeclared=frozenset(undeclared), categories=categories)
+
+
+def ordered_names(resolver: Resolver, last: Node) -> Iterator[str]:
+    """The columns with ordered categories in a plan's sources. A function may pass them on."""
+    for node in nodes.nodes_of(last):
+        if node.inputs:
+            continue
+
+        schema = resolver.schema_of(node, Depth.FOOTERS)
+        yield from schema.categories
+        for name, column in schema.columns.items():
+            if any(getattr(field.type, "ordered", False) for field in fields_in(name, column)):
+                yield name
