@@ -222,6 +222,18 @@ def last_two(group: Any) -> Any:
     return group[max(len(group) - 2, 0) :]
 
 
+def in_one_dictionary(row: dict) -> Any:
+    reused = dict(row)
+    for step in range(2):
+        reused["v"] = row["v"] + step
+        yield reused
+
+
+def in_halves(batch: dict) -> Any:
+    for part in (slice(None, 3), slice(3, None)):
+        yield {name: cells[part] for name, cells in batch.items()}
+
+
 class RunningSum:
     total = 0
 
@@ -262,6 +274,12 @@ OF_ROWS = {
         lambda d, _: d.with_column("v", RunningSum, stateful=True),
         lambda x, _: list(zip((k for k, _ in x), itertools.accumulate(v for _, v in x))),
     ),
+    "with_column with undeclared state": Operation(
+        lambda d, _: d.with_column("v", RunningSum),
+        lambda x, _: list(zip((k for k, _ in x), itertools.accumulate(v for _, v in x))),
+    ),
+    "reused rows": Operation(lambda d, _: d.flat_map(in_one_dictionary), lambda x, _: [(k, v + step) for k, v in x for step in range(2)]),
+    "yielded batches": Operation(lambda d, _: d.map_batches(in_halves, format="numpy", size=7), lambda x, _: x),
     "skipping with_column": Operation(
         lambda d, f: d.with_column("v", f(checked_third), on_error="skip"), lambda x, _: [(k, v % 3) for k, v in x if v % 11]
     ),
