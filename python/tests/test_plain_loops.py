@@ -180,6 +180,22 @@ def test_threads_that_share_an_attribute_are_refused(place: str) -> None:
     assert not Path(place, "out").exists()
 
 
+def test_an_instance_that_buffers_flushes_each_record_once() -> None:
+    class Buffer:
+        def __init__(self) -> None:
+            self.lines: list[str] = []
+
+        def __call__(self, number: int) -> None:
+            self.lines.append(f"{number}\n")
+
+        def close(self) -> None:
+            with open("flushed", "a") as file:
+                file.writelines(self.lines)
+
+    gm.from_list(range(8), parts=2).foreach(Buffer)
+    assert Path("flushed").read_text().split() == list("01234567")
+
+
 REFUSED: dict[str, tuple[Any, str]] = {
     "foreach": (lambda d, f: d.foreach(f), "your program would not see that change"),
     "groups": (lambda d, f: d.group_by(abs).map_groups(lambda ns: [f(ns[0])]).count(), "groups are divided"),
@@ -215,6 +231,12 @@ def test_each_round_of_a_loop_keeps_its_global(call: str) -> None:
     assert defined(LOOP.format(call))(gm.from_list(range(5))).collect() == [0, 4]
 
 
+def test_each_round_of_a_loop_keeps_its_key() -> None:
+    rows = gm.from_list([{"a": 1, "b": 2}])
+    groups = [rows.group_by(lambda row: row[name]) for name in "ab"]  # noqa: B023
+    assert [grouped.agg(n="count").first()["key"] for grouped in groups] == [1, 2]
+
+
 def test_each_round_of_a_loop_keeps_its_local_variable(place: str) -> None:
     pairs = gm.from_list([(0, (1, 9)), (0, (2, 8))])
     greatest = [pairs.max_by_key(lambda value: value[index]) for index in range(2)]  # noqa: B023
@@ -233,6 +255,27 @@ def test_any_other_change_since_a_function_was_passed_is_refused() -> None:
     in_class = defined(LOOP.format("filter(Other)"))(numbers)
     for dataset, name in ((rebound, "limit"), (edited, "allowed"), (in_class, "unwanted")):
         with pytest.raises(gm.UsageError, match=f"^{name} has changed since the function of filter"):
+            dataset.count()
+
+
+def test_only_the_attributes_that_a_function_names_must_stay() -> None:
+    class Above:
+        def __init__(self, settings: argparse.Namespace) -> None:
+            self.settings = settings
+
+        def __call__(self, number: int) -> bool:
+            return number > self.settings.limit
+
+    settings = argparse.Namespace(limit=2)
+    functions = [(Above(settings), {}), (Above, {"args": [settings]}), (lambda n, own=settings: n > own.limit, {})]
+    datasets = [gm.from_list(range(5)).filter(function, **options) for function, options in functions]
+    settings.output = "out"
+    with gm.in_process():
+        assert datasets[0].collect() == [3, 4]
+
+    settings.limit = 3
+    for dataset in datasets:
+        with pytest.raises(gm.UsageError, match="has changed since"):
             dataset.count()
 
 

@@ -149,8 +149,10 @@ class Actor:
         return pieces_in_progress != 0
 
     def close(self) -> None:
+        # After undeclared state, all calls are repeated. `close` must not flush them twice.
+        is_repeated = process.is_supervised and self.watch.evidence(is_final=True)
         close = None
-        if self.function.arguments:
+        if self.function.arguments and not is_repeated:
             names = ("aclose", "close") if self.function.is_async else ("close",)
             for name in names:
                 close = getattr(self.call, name, None)

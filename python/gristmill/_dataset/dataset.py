@@ -1251,8 +1251,9 @@ class Grouped(Generic[T]):
 
         # The rows may have a column "key" of their own, which a total reads.
         aggregate = replace(aggregate_of(["key"], totals), keys=[COMPUTED_KEY])
-        keyed: Dataset[Any] = Dataset(rows)
-        keyed = keyed.with_column(COMPUTED_KEY, key.capture.function)
+        call = call_of("with_column", key.capture.function, Options(), column=COMPUTED_KEY)
+        call.capture.date_back_to(key.capture)
+        keyed: Dataset[Any] = Dataset(rows.then(call))
         return keyed._then(aggregate).rename({COMPUTED_KEY: "key"})
 
     @overload

@@ -252,18 +252,18 @@ def call_of(
     column: str | None = None,
 ) -> Call:
     """The operation of a method that calls `function`. With `format_`, it gets batches."""
-    capture = FunctionCapture(function, method, may_await=True)
-    if format_ is not None and method == "with_column":
-        method = "map_batches"
+    is_batched_column = format_ is not None and method == "with_column"
+    operation = "map_batches" if is_batched_column else method
+    format_ = known_format("list" if format_ is None else format_)
+    described = function_of(operation, function, options, format_, column)
 
-    described = function_of(
-        method, function, options, known_format("list" if format_ is None else format_), column
-    )
+    args, kwargs = described.arguments or ((), {})
+    capture = FunctionCapture(function, method, may_await=True, arguments=[*args, *kwargs.values()])
     capture.is_stateful = described.is_stateful
     other_options = options.keys() - {"reads", "returns"}
     has_options = bool(other_options) or described.reads is not None
     is_plain = not (has_options or described.arguments or described.is_async)
-    returns = columns_returned(method, options.get("returns"), column)
+    returns = columns_returned(operation, options.get("returns"), column)
     return Call(described, capture, is_plain, required(options), returns)
 
 

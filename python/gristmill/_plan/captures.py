@@ -10,7 +10,7 @@ import os
 import re
 import sys
 import types
-from typing import Any, Iterable, Tuple
+from typing import Any, Container, Iterable, Sequence, Tuple
 
 from gristmill._plan.class_arguments import check_class
 from gristmill._script import generators
@@ -43,6 +43,7 @@ AWAIT = (
 # The names of calls such as `random.seed`, `set_seed` and `seed_everything`.
 SEEDS = re.compile(r"(\w+_)?seed|seed_\w+")
 NUMBERS = itertools.count()
+BINDINGS = (Kind.ROOT, Kind.DEFAULT, Kind.ARGUMENT, Kind.PART)
 
 # A call that is being made: its caller's code, and the offset in that.
 Site = Tuple[types.CodeType, int]
@@ -84,10 +85,16 @@ class Captured(Variable):
         super().__init__(holder, name, Path(label, name))
         self.label = label
         self.key = (id(holder), name)
+        # The names in the function's code.
+        self.names: Container[str] = ()
         self.old_outline: object = None
 
+    def take_outline(self, names: Container[str]) -> None:
+        self.names = names
+        self.old_outline = outline(self.old, names)
+
     def has_changed_in_place(self) -> bool:
-        return bool(outline(self.old) != self.old_outline)
+        return bool(outline(self.old, self.names) != self.old_outline)
 
     def has_changed(self) -> bool:
         new = self.value()
@@ -96,7 +103,7 @@ class Captured(Variable):
         if new is ABSENT:
             return True
         if type(new) in IMMUTABLE or type(new) in COLLECTIONS:
-            return bool(outline(new) != self.old_outline)
+            return bool(outline(new, self.names) != self.old_outline)
         return True
 
     def is_redefined(self) -> bool:
@@ -112,6 +119,8 @@ class References(Visitor[bool]):
         super().__init__()
         # The variables that are pickled with the functions.
         self.captured: list[Captured] = []
+        # The objects that are bound to them otherwise, such as defaults. They have no variable.
+        self.bound: list[Captured] = []
         # What the functions read of the user's modules: the module or class, by the name of the
         # module, of the class if any, and of the variable.
         self.read: dict[tuple[str, str, str], Any] = {}
@@ -147,6 +156,10 @@ class References(Visitor[bool]):
         if kind in (Kind.CELL, Kind.GLOBAL) and is_user_function(owner):
             self.add_variable(reference, is_named=context)
 
+        if kind in BINDINGS and not context and is_data(value):
+            label = name if kind is Kind.DEFAULT else f"the {type(value).__name__}"
+            self.bound.append(Captured({label: value}, label, label))
+
         is_code = type(value) is types.FunctionType or issubclass(type(value), type)
         is_wrapper = "__wrapped__" in attributes_of(value)
         return context or ((is_code or is_wrapper) and is_by_name(value))
@@ -180,7 +193,7 @@ class References(Visitor[bool]):
 
     def variables(self) -> list[Captured]:
         """All variables that the functions read, but for those of classes."""
-        variables = list(self.captured)
+        variables = [*self.captured, *self.bound]
         for (module, cls, name), owner in self.read.items():
             if not cls:
                 variables.append(Captured(vars(owner), name, f"{module}.{name}"))
@@ -207,6 +220,11 @@ class References(Visitor[bool]):
             fraction = generators.shared(name).random()
             seeds[name] = int(fraction * SEED_RANGE)
         return seeds
+
+
+def is_data(value: object) -> bool:
+    cls = type(value)
+    return cls in COLLECTIONS or cls.__name__.endswith("Namespace") or is_user_class(cls)
 
 
 def is_class_variable(reference: Reference) -> bool:
@@ -252,7 +270,10 @@ class FunctionCapture:
     that moment.
     """
 
-    def __init__(self, function: Any, method: str, may_await: bool = False) -> None:
+    def __init__(
+        self, function: Any, method: str, may_await: bool = False, arguments: Sequence[Any] = ()
+    ) -> None:
+        """`arguments` are those of a class's constructor."""
         if not callable(function):
             raise TypeError(f"expected a function, not {function!r}")
         check_class(function, method, builds_classes=may_await)
@@ -269,6 +290,7 @@ class FunctionCapture:
             frame = frame.f_back
 
         self.function = function
+        self.arguments = arguments
         file = os.path.basename(frame.f_code.co_filename)
         self.name = f"the function of {method} ({file}, line {frame.f_lineno})"
         self.sites = sites_of(frame)
@@ -279,12 +301,17 @@ class FunctionCapture:
         self.found_state = ""
         self.remember()
 
+    def date_back_to(self, earlier: FunctionCapture) -> None:
+        """For a function that the user has passed to an earlier method."""
+        self.sites = earlier.sites
+        self.variables = earlier.variables
+
     def remember(self) -> None:
-        references = References([self.function])
+        references = References([self.function, *self.arguments])
         self.assigned = references.assigned
         self.variables = references.variables()
         for variable in self.variables:
-            variable.old_outline = outline(variable.old)
+            variable.take_outline(references.names)
 
 
 def sites_of(frame: types.FrameType | None) -> list[Site]:

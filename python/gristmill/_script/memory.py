@@ -56,6 +56,7 @@ from gristmill._script.references import (
     has_only_atoms,
     is_user_class,
     is_user_function,
+    module_variables,
 )
 from gristmill._script.values import IMMUTABLE
 
@@ -67,6 +68,7 @@ COSTLY_SHARE = 0.05
 QUICK_SECONDS = 5e-4
 # A collection that gains more models or clients than this remembers its records.
 MAX_LOADED_ITEMS = 16
+IMPORTERS = {"__import__", "import_module"}
 # Classes whose instances have nothing but their attributes and items.
 TRANSPARENT = (object, *CONTAINERS, *IMMUTABLE, functools.partial, BaseException)
 
@@ -148,6 +150,11 @@ class Survey(Visitor[Path]):
         for name, cell in zip(code.co_freevars, function.__closure__ or ()):
             self.hold(Variable(cell, name, Path(name, name)))
         self.hold(Attributes(function, Path(code.co_name, code.co_name)))
+
+        if not IMPORTERS.isdisjoint(names_in(code)):
+            modules = [sys.modules.get(text) for text in code.co_consts if type(text) is str]
+            for reference in module_variables(modules, names_in(code)):
+                self.add(reference, Path("", ""))
 
     def enter_object(self, value: Any, path: Path) -> None:
         cls = type(value)
