@@ -301,17 +301,17 @@ class FunctionCapture:
         self.found_state = ""
         self.remember()
 
-    def date_back_to(self, earlier: FunctionCapture) -> None:
-        """For a function that the user has passed to an earlier method."""
-        self.sites = earlier.sites
-        self.variables = earlier.variables
-
     def remember(self) -> None:
         references = References([self.function, *self.arguments])
         self.assigned = references.assigned
         self.variables = references.variables()
         for variable in self.variables:
             variable.take_outline(references.names)
+
+    def date_back_to(self, earlier: FunctionCapture) -> None:
+        """For a function that the user has passed to an earlier method."""
+        self.sites = earlier.sites
+        self.variables = earlier.variables
 
 
 def sites_of(frame: types.FrameType | None) -> list[Site]:
