@@ -13,12 +13,13 @@ from typing import TYPE_CHECKING, Any, Iterable, Iterator
 
 from gristmill._codec import arrow, libraries, series
 from gristmill._codec.array_columns import uuid_columns
-from gristmill._codec.cells import as_array, is_array
+from gristmill._codec.cells import as_array, is_array, survive_round_trip
 from gristmill._codec.inference import arrow_column
 from gristmill._codec.nearest import as_list, as_rows
 from gristmill._codec.tables import (
     Unsettled,
     Whole,
+    as_arrow,
     as_dicts,
     cells_of_polars,
     columns_of,
@@ -337,6 +338,10 @@ def with_column(format_: str, batch: Any, name: str, result: Any) -> Any:
     if series.is_series(result):
         result = series.aligned_with_batch(name, result, batch)
 
+    if type(batch) is list and has_ordered_categories(result) and fit_a_table(batch):
+        # Rows cannot hold the order of categories.
+        batch = as_arrow(batch)
+
     if type(batch) is not list:
         with contextlib.suppress(TypeError, ValueError):
             return table_with_column(format_, batch, name, result)
@@ -347,6 +352,23 @@ def with_column(format_: str, batch: Any, name: str, result: Any) -> Any:
 
     values = values_of(result)
     return [{**fields_of(row), name: value} for row, value in zip(batch, values)]
+
+
+def has_ordered_categories(column: Any) -> bool:
+    type_ = getattr(column, "dtype", None) or getattr(column, "type", None)
+    return getattr(type_, "ordered", None) is True or type(type_).__name__ == "Enum"
+
+
+def fit_a_table(rows: list[Any]) -> bool:
+    """Whether Arrow holds these rows as they are."""
+    if not arrow.is_installed() or set(map(type, rows)) != {dict}:
+        return False
+
+    layouts = set(map(tuple, rows))
+    names = layouts.pop()
+    if layouts or not names or not all(type(name) is str for name in names):
+        return False
+    return all(survive_round_trip([row[name] for row in rows]) for name in names)
 
 
 def may_lack_zone_or_nulls(column: Any) -> bool:
