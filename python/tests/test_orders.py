@@ -161,7 +161,9 @@ def test_categories_keep_their_order(source: str) -> None:
 
 
 def test_categories_that_a_function_makes_keep_their_order() -> None:
-    assert column(SOURCES["cut"](levels_of(["high", "low", "medium"])).sort_by("x")) == LEVELS
+    rows = gm.from_list([{"size": 500}, {"size": 5}, {"size": 50}])
+    levels = rows.with_column("x", lambda frame: pd.cut(frame["size"], [0, 10, 100, 1000], labels=LEVELS), format="pandas")
+    assert column(levels.sort_by("x")) == LEVELS
 
 
 def test_categories_keep_their_order_through_a_function_of_rows() -> None:
