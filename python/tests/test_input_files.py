@@ -114,6 +114,11 @@ def test_bounds_in_the_wrong_order_skip_no_rows() -> None:
         assert gm.read_parquet("in.parquet", filters=[("n", *condition)]).count() == 1
 
 
+def test_the_words_of_parquet_are_those_of_its_cells() -> None:
+    pq.write_table(pa.table({"title": ["rye\noats", None], "tags": [["rye"], []]}), "in.parquet")
+    assert succeeds("run", "wordcount", "in.parquet") == "oats\t1\nrye\t2\n"
+
+
 @pytest.mark.parametrize("app", ["wordcount", "wordcount -i", "top", "index", "term-vector"])
 def test_word_apps_keep_words_whole_and_refuse_other_encodings(app: str) -> None:
     Path("utf8").write_text("“café”\n", encoding="utf-8")

@@ -1,6 +1,7 @@
 //! Text helpers that several apps share: splitting text into words, and escaping names and text for output. Words are
 //! runs of letters and digits, or follow Unicode's word boundaries.
 
+use serde_json::Value as Json;
 use unicode_segmentation::UnicodeSegmentation;
 
 use crate::app::{ByteSet, Chunk, Emit, Fixed, Format};
@@ -22,7 +23,8 @@ impl Words {
     /// Emits each word of a chunk with the same value. A record that is not UTF-8 is a bad record.
     #[inline(always)]
     pub fn emit<V: Fixed>(&self, chunk: &Chunk<'_>, value: V, out: &mut impl Emit<V>) {
-        if self.unicode || self.ignore_case || !out.fails_at_bad_record() {
+        let has_options = self.unicode || self.ignore_case;
+        if has_options || chunk.is_parquet_as_json || !out.fails_at_bad_record() {
             for text in without_bad_text(chunk, out) {
                 self.each(&text, |word| out.emit(word, value));
             }
@@ -36,9 +38,16 @@ impl Words {
         }
     }
 
-    /// Calls `f` with each word of a chunk.
+    /// Calls `f` with each word of a chunk. The words of a Parquet file are those of its cells.
     #[inline(always)]
     pub fn each(&self, chunk: &Chunk<'_>, mut f: impl FnMut(&[u8])) {
+        let cells;
+        let mut chunk = *chunk;
+        if chunk.is_parquet_as_json {
+            cells = text_of_cells(&chunk);
+            chunk = Chunk::new(cells.as_bytes(), Format::Lines, chunk.input(), chunk.input_name());
+        }
+
         let ignore_case = self.ignore_case;
         if self.unicode {
             chunk.tokens(&unicode_bytes(), |token| unicode(token, ignore_case, &mut f));
@@ -58,6 +67,37 @@ impl Words {
             chunk.words(f);
         }
     }
+}
+
+/// The values in lines of JSON, without names and escapes. Each ends with a line feed.
+fn text_of_cells(chunk: &Chunk<'_>) -> String {
+    let mut text = String::new();
+    for line in chunk.records() {
+        match serde_json::from_slice::<Json>(line) {
+            Ok(row) => push_cells(&row, &mut text),
+            Err(_) => push_cells(&Json::from(String::from_utf8_lossy(line)), &mut text),
+        }
+    }
+    text
+}
+
+fn push_cells(value: &Json, text: &mut String) {
+    match value {
+        Json::Null => {}
+        Json::String(cell) => text.push_str(cell),
+        Json::Bool(_) | Json::Number(_) => text.push_str(&value.to_string()),
+        Json::Array(items) => {
+            for item in items {
+                push_cells(item, text);
+            }
+        }
+        Json::Object(fields) => {
+            for field in fields.values() {
+                push_cells(field, text);
+            }
+        }
+    }
+    text.push('\n');
 }
 
 /// Reports the records that are not UTF-8, whose words would be cut. Returns chunks with the other records.

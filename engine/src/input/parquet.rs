@@ -233,6 +233,7 @@ impl ReadOptions {
             let offset = if self.takes_batches { row } else { row.max(1) };
             let mut chunk = self.chunk(named, &lines).at(offset);
             chunk.typed = self.takes_batches.then_some(&batch);
+            chunk.is_parquet_as_json = !self.takes_batches && !self.writes_plain_text();
             let app_expects_text = !self.is_for_code && self.format == Format::Lines;
             if app_expects_text && self.rows.columns.is_empty() {
                 chunk.raise(InputWarning::ParquetAsJson);
@@ -245,10 +246,14 @@ impl ReadOptions {
         Ok(())
     }
 
-    /// Appends each row as a line of JSON. If the user has selected one column and the format is not JSON, appends that
-    /// column's plain text instead.
+    /// Whether the user has selected one column, and the format is not JSON.
+    fn writes_plain_text(&self) -> bool {
+        self.rows.columns.len() == 1 && self.format == Format::Lines
+    }
+
+    /// Appends each row as a line of JSON, or as the plain text of its only column.
     fn write_lines(&self, batch: &Batch, out: &mut Vec<u8>) -> io::Result<()> {
-        let is_plain = self.rows.columns.len() == 1 && self.format == Format::Lines;
+        let is_plain = self.writes_plain_text();
         let invalid = |reason: String| io::Error::new(io::ErrorKind::InvalidData, reason);
 
         for row in batch.rows() {

@@ -105,15 +105,14 @@ fn latin() -> Test {
 /// Counts the words of a text that is stored as CSV, as Parquet, or compressed.
 fn encoded(text: &Arc<Vec<u8>>, choice: u64) -> Test {
     let text = String::from_utf8_lossy(text).into_owned();
-    let (name, format, content, column) = match choice {
-        0 => ("csv", "csv", formats::csv(&text), None),
-        // The app sees each Parquet row as JSON, so it also counts the column name `text` once per row.
-        1 => ("parquet", "", formats::parquet::of(&text).expect("memory takes all bytes"), Some("text")),
-        _ => ("gzip", "", formats::gzip(&text), None),
+    let (name, format, content) = match choice {
+        0 => ("csv", "csv", formats::csv(&text)),
+        1 => ("parquet", "", formats::parquet::of(&text).expect("memory takes all bytes")),
+        _ => ("gzip", "", formats::gzip(&text)),
     };
     let header = if format == "csv" { Some("text") } else { None };
     let expected = move |_: &_| {
-        let row_words = text.lines().flat_map(|line| words(line).chain(column));
+        let row_words = text.lines().flat_map(words);
         counted(row_words.chain(header))
     };
     let mut test = reference::word_count().input(name, content).reference(expected);
