@@ -13,7 +13,6 @@ use super::{Dataset, Item, Record, fields};
 use crate::app::{ByteSet, Chunk, Csv, Format};
 use crate::codec::charset::check_utf8;
 use crate::format::records;
-use crate::format::warnings::InputWarning;
 use crate::row::Batch;
 
 /// The input name for a path in an app: the path itself if it is a valid name, otherwise a name made from its checksum.
@@ -148,26 +147,20 @@ fn csv_rows<'c, T: Record>(csv: Csv, chunk: &Chunk<'c>, out: &mut Out<'c, '_>, n
     }
 }
 
-/// Warns about each struct field that has no column. Fails the job instead if the field looks like a misspelling of an
-/// unused column: if they differ only in case, spaces, underscores or hyphens.
+/// Fails the job if a struct field has no column, and looks like a misspelling of an unused one.
 fn check_columns<T: Record>(names: &csv::ByteRecord, chunk: &Chunk<'_>) {
     let fields = fields::names::<T>();
     if names.is_empty() {
         return;
     }
 
-    let letters = |name: &[u8]| {
-        let mut letters = name.to_ascii_lowercase();
-        letters.retain(|byte| !b" _-".contains(byte));
-        letters
-    };
     let is_unused = |name: &&[u8]| !fields.iter().any(|field| field.as_bytes() == *name);
     for field in fields {
         if names.iter().any(|name| name == field.as_bytes()) {
             continue;
         }
 
-        let is_similar = |name: &&[u8]| letters(name) == letters(field.as_bytes());
+        let is_similar = |name: &&[u8]| may_be_misspelt(name, field.as_bytes());
         if let Some(name) = names.iter().filter(is_unused).find(is_similar) {
             let input = chunk.input_name();
             let name = String::from_utf8_lossy(name);
@@ -176,8 +169,36 @@ fn check_columns<T: Record>(names: &csv::ByteRecord, chunk: &Chunk<'_>) {
                 "{input} has the column {name}, but {type_} has the field {field}; add #[serde(alias = {name:?})]"
             ));
         }
-        chunk.raise_with_detail(InputWarning::MissingColumn, field.as_bytes());
     }
+}
+
+/// Whether two names differ only in case, spaces, underscores or hyphens, or by one letter that is added or moved.
+fn may_be_misspelt(column: &[u8], field: &[u8]) -> bool {
+    /// Shorter names that differ by a letter, such as `day` and `days`, often mean different things.
+    const MIN_LEN: usize = 5;
+
+    let [column, field] = [column, field].map(|name| {
+        let mut letters = name.to_ascii_lowercase();
+        letters.retain(|byte| !b" _-".contains(byte));
+        letters
+    });
+    if column == field {
+        return true;
+    }
+    if column.len().min(field.len()) < MIN_LEN || column.len().abs_diff(field.len()) > 1 {
+        return false;
+    }
+
+    let is_one_longer = |long: &[u8], short: &[u8]| {
+        let is_added = |n: usize| long[n].is_ascii_alphabetic() && [&long[..n], &long[n + 1..]].concat() == short;
+        (0..long.len()).any(is_added)
+    };
+    let is_swapped = |n: usize| {
+        let mut swapped = field.clone();
+        swapped.swap(n - 1, n);
+        swapped == column
+    };
+    is_one_longer(&column, &field) || is_one_longer(&field, &column) || (1..field.len()).any(is_swapped)
 }
 
 fn csv_row<T: Record>(cells: &csv::ByteRecord, names: Option<&csv::ByteRecord>) -> Result<T, String> {

@@ -55,6 +55,8 @@ pub struct Chunk<'c> {
     pub(crate) typed: Option<&'c dyn TypedRows>,
     /// The end of the input's name, in which folders such as `day=1` add columns to its rows.
     pub(crate) below_table: &'c str,
+    /// Whether the lines are the rows of a Parquet file, written as JSON.
+    pub(crate) is_parquet_as_json: bool,
 }
 
 impl<'c> Chunk<'c> {
@@ -81,6 +83,7 @@ impl<'c> Chunk<'c> {
             is_for_rows: false,
             typed: None,
             below_table: "",
+            is_parquet_as_json: false,
         }
     }
 

@@ -11,7 +11,6 @@ use crate::sync::lock;
 /// A sign that an input may have been misread.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum InputWarning {
-    LoneCr,
     NoRecord,
     Titles,
     QuotedFields,
@@ -19,14 +18,11 @@ pub(crate) enum InputWarning {
     JsonArray,
     ParquetAsJson,
     NotParquet,
-    Media,
-    MissingColumn,
 }
 
 /// The message of each warning, in the order of [`InputWarning`]. A note consists of the input's name and this text,
 /// with `{}` replaced by the warning's detail, and of the warning's entry in `ADVICE`.
-const NOTES: [&str; 10] = [
-    "ends its lines with CR alone and was read as one line; convert it with tr '\\r' '\\n'",
+const NOTES: [&str; 7] = [
     "has no element of the given name or marks; check their spelling, case and prefix",
     "has rows above its header, which were left out; if '{}' is not the header, ",
     "has fields in quotes, which were split and compared as plain text; to sort by cells, add --input-format csv",
@@ -35,16 +31,11 @@ const NOTES: [&str; 10] = [
     "is one JSON array, whose elements were read as records; ",
     "is a Parquet file, whose rows were read as lines of JSON; for the text of one column, add --columns NAME",
     "is not a Parquet file, so --columns has no effect on it",
-    "is {}, whose bytes were read as text; ",
-    "has no column '{}'; unless an alias names one, that field has its default value in each row",
 ];
 
 /// The ends of the notes that name a setting which all front ends have.
-const ADVICE: [(InputWarning, Advice); 3] = [
-    (InputWarning::Titles, Advice::NameHeaderRow),
-    (InputWarning::JsonArray, Advice::ReadArrayWhole),
-    (InputWarning::Media, Advice::ReadMediaWhole),
-];
+const ADVICE: [(InputWarning, Advice); 2] =
+    [(InputWarning::Titles, Advice::NameHeaderRow), (InputWarning::JsonArray, Advice::ReadArrayWhole)];
 
 /// The warnings of a job or task.
 #[derive(Debug)]

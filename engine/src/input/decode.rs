@@ -29,9 +29,6 @@ use crate::scratch::{Folder, Scratch};
 use crate::sync::lock;
 use crate::value::Stable;
 
-/// Number of bytes at the start of an input in which its first line end is looked for.
-const FIRST_LINE_BYTES: usize = 8 << 10;
-
 pub(crate) type Stream<'s> = Box<dyn Read + Send + 's>;
 
 /// Settings for reading a job's inputs.
@@ -393,7 +390,6 @@ impl ReadOptions {
         let refusal = OnceLock::new();
         let mut chunk = self.chunk(named, bytes).at(offset).refusing_to(&refusal);
         self.check_start(&chunk)?;
-        self.check_line_end(&chunk);
         match self.format {
             Format::Csv(csv) => {
                 chunk = chunk.of_table(csv, start, self.first_header.as_ref());
@@ -420,40 +416,38 @@ impl ReadOptions {
         }
     }
 
-    /// Warns if an input is an image or another media file. Fails if a built-in app should read some columns of an
-    /// input that is not Parquet, because it would take whole records for their values.
+    /// Refuses an input whose start shows that it does not have the job's format.
     fn check_start(&self, chunk: &Chunk<'_>) -> Result<(), Error> {
         if !chunk.begins_input() || self.accepts_any_format() {
             return Ok(());
         }
-        if let Some(format) = media(chunk.bytes()) {
-            self.warnings.raise_with_detail(InputWarning::Media, chunk.input(), format.as_bytes());
+
+        let name = chunk.input_name();
+        // A user who names an encoding says that the input is text.
+        if let Some(format) = media(chunk.bytes())
+            && self.encoding.is_none()
+        {
+            return Err(Error::Usage(format!("{name} is {format}, not text; {}", Advice::ReadMediaWhole)));
         }
+
+        // A chunk has whole lines, so one without any LF is the whole input.
+        let only_lf_ends_lines = self.format.is_lines() && !self.is_for_code;
+        let bytes = chunk.bytes();
+        if only_lf_ends_lines && !bytes.contains(&b'\n') && bytes.trim_ascii_end().contains(&b'\r') {
+            let advice = "use the input format 'delimiter:\\r', or convert it with tr '\\r' '\\n'";
+            return Err(Error::Usage(format!("{name} ends its lines with CR alone; {advice}")));
+        }
+
         if self.rows.columns.is_empty() {
             return Ok(());
         }
 
+        // A built-in app would take whole records for the values of the columns.
         if !self.is_for_code {
-            let name = chunk.input_name();
             return Err(Error::Usage(format!("{name} is not a Parquet file, so --columns cannot choose its columns")));
         }
         chunk.raise(InputWarning::NotParquet);
         Ok(())
-    }
-
-    /// Checks the first line end of an input for signs of lines that end with CR alone.
-    fn check_line_end(&self, chunk: &Chunk<'_>) {
-        let only_lf_ends_lines = self.format.is_lines() && !self.is_for_code;
-        if !only_lf_ends_lines || !chunk.begins_input() {
-            return;
-        }
-
-        let bytes = chunk.bytes();
-        let start = &bytes[..bytes.len().min(FIRST_LINE_BYTES)];
-        let is_one_line = memchr::memchr(b'\n', start).is_none_or(|lf| lf + 1 == bytes.len());
-        if is_one_line && start.trim_ascii_end().contains(&b'\r') {
-            chunk.raise(InputWarning::LoneCr);
-        }
     }
 
     /// Notes for the user about the text that was read. `names` are the names of all inputs.

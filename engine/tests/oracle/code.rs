@@ -338,17 +338,18 @@ impl Observer for Notes {
 }
 
 #[test]
-fn every_kind_of_job_notes_a_document_once() {
-    let world = World::of(&[&b"plain\n"[..], b"%PDF-1.7\n", b"%PDF-2.0\n"]);
+fn every_kind_of_job_notes_an_array_once() {
+    let world = World::of(&["{}\n", "[{}, {}]\n", "[{}]\n"]);
+    let shape = Shape { format: "json".parse().unwrap(), ..Shape::parts(2) };
     let code = [Reduces::None, Reduces::Identity, Reduces::Code].map(|reduces| count().job(reduces, false));
     let app = AppJob(Listing::<Places>::new(Keys::Within));
     for job in code.iter().map(|job| job as &dyn Job).chain([&app as &dyn Job]) {
         let notes = Notes::default();
         let context = Context { exec: pool(2), observer: &notes, stop: &AtomicBool::new(false) };
-        let (options, target) = (world.options(Shape::parts(2), Run::PLAIN), Target::Writer(Box::new(std::io::sink())));
+        let (options, target) = (world.options(shape, Run::PLAIN), Target::Writer(Box::new(std::io::sink())));
         job.run("test", world.inputs(), &options, target, &context).unwrap();
         let notes = notes.0.into_inner().unwrap();
-        assert!(notes.len() == 1 && notes[0].contains("00001 is a PDF document"), "{notes:?}");
+        assert!(notes.len() == 1 && notes[0].contains("00001 is one JSON array"), "{notes:?}");
     }
 }
 

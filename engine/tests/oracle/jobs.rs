@@ -17,7 +17,14 @@ fn text() -> impl Strategy<Value = Vec<u8>> {
     ];
     let word = prop::collection::vec(b'x'..=b'z', 14..19);
     let piece = prop_oneof![8 => byte.prop_map(|b| vec![b]), 1 => word];
-    prop::collection::vec(piece, 0..300).prop_map(|pieces| pieces.concat())
+    prop::collection::vec(piece, 0..300).prop_map(|pieces| {
+        let mut text = pieces.concat();
+        // A file whose only line ends are CR is refused.
+        if !text.contains(&b'\n') {
+            text.retain(|byte| *byte != b'\r');
+        }
+        text
+    })
 }
 
 /// Contents of inputs: a few, many small ones, or one that is large enough to be mapped.

@@ -37,7 +37,7 @@ fn texts() -> Vec<Case> {
         case("wordcount --unicode --encoding latin-1", latin1(TEXT), counts, ""),
         (count, latin1(&format!("{}\u{e9}", "\n".repeat(100_000))), None, "is not UTF-8"),
         ("wordcount", utf16("\u{416}\u{416} \u{416}\n"), None, "if it is UTF-16"),
-        case("sort", "b\ra\r", "b\ra\r\n", "CR alone"),
+        ("sort", b"b\ra\r".to_vec(), None, "CR alone"),
         case("wordcount --input-format xml:a", "<w><b>c</b></w>", "", "has no element"),
         ("wordcount --input-format xml:a", gzip(b"<w><x:a>b</x:a></w>"), None, "use the format xml:x:a"),
         ("sort --input-format xml:a", b"<w><a>1</a><a>2".to_vec(), None, "it is truncated"),

@@ -81,17 +81,18 @@ fn types_that_come_back_changed_are_refused_and_never_skipped() {
 }
 
 #[test]
-fn a_column_that_the_header_lacks_is_refused_or_noted() {
+fn a_column_that_the_header_lacks_is_refused_if_another_resembles_it() {
     #[derive(Debug, Serialize, Deserialize)]
     struct Miller {
         name: String,
         first_day: Option<u8>,
     }
-    let (folder, notes) = (Folder::new(), Arc::<Notes>::default());
-    fails(read_csv::<Miller>(folder.file("spelt", "name,First Day\nann,3\n")).count(), "alias = \"First Day\"");
-    let settings = Settings { observer: notes.clone(), ..Settings::default() };
-    assert_eq!(read_csv::<Miller>(folder.file("short", "name,town\nann,Oslo\n")).with(settings).count().unwrap(), 1);
-    assert!(notes.0.lock().unwrap()[0].contains("has no column 'first_day'"));
+    let folder = Folder::new();
+    for name in ["First Day", "first_dayy", "frist_day", "fist_day"] {
+        let file = folder.file("spelt", format!("name,{name}\nann,3\n"));
+        fails(read_csv::<Miller>(file).count(), &format!("alias = {name:?}"));
+    }
+    assert_eq!(read_csv::<Miller>(folder.file("short", "name,last_day\nann,9\n")).count().unwrap(), 1);
 }
 
 #[test]

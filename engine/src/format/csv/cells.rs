@@ -231,7 +231,7 @@ mod tests {
             };
             let text: String = rows.iter().map(|row| Vec::from_iter(row.iter().map(written)).join(separator) + "\n").collect();
             let csv = Csv { backslash, quote: quote.bytes().next(), ..Csv::default() };
-            let table = Table::new(csv, format!(",a{separator}b\n").as_bytes());
+            let table = Table::new(csv, format!(",a{separator}b\r\n").as_bytes());
             prop_assert_eq!(table.csv.bad_quote(text.as_bytes()), None);
             let text_of = |cells: Cells<'_>| Vec::from_iter(cells.map(|cell| String::from_utf8(cell.into()).unwrap()));
             prop_assert_eq!(Vec::from_iter(table.rows(text.as_bytes()).map(|(_, cells)| text_of(cells))), rows);

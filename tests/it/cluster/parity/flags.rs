@@ -46,9 +46,9 @@ fn submit_obeys_the_flags_about_inputs_and_reports() {
         let done = both.ask(&format!("submit wordcount in -o shown --overwrite {flags}"));
         assert_eq!((done.code, done.err.contains("map 1/1")), (Some(0), shown), "{flags}: {done:?}");
     }
-    both.file("mac", "rye\roats\r");
-    let local = both.json("run wordcount --unicode mac in -o json --json");
-    let done = both.ask("submit wordcount --unicode mac in -o json --json --overwrite");
+    both.file("list.json", r#"[{"rye": 1}, {"oats": 2}]"#);
+    let local = both.json("run wordcount --input-format json list.json -o json --json");
+    let done = both.ask("submit wordcount --input-format json list.json -o json --json --overwrite");
     let report: serde_json::Value = serde_json::from_str(&done.out).unwrap();
     assert!(done.err.is_empty() && report["notes"] != json!([]) && report["job"] == both.latest()["id"], "{done:?}");
     for (name, value) in

@@ -139,7 +139,9 @@ fn binary_formats_are_named() {
         f.fed("run wordcount", head).refused(name);
     }
     assert_eq!(f.fed("run wordcount", "ORC\n").silent(), "ORC\t1\n");
-    f.fed("run wordcount", "%PDF-1.7\n").noted("is a PDF document");
+    f.fed("run wordcount", "%PDF-1.7\n").refused("is a PDF document");
+    f.fed("run sort", "b\ra\r").refused("CR alone");
+    assert_eq!(f.fed(r"run sort --input-format delimiter:\r", "b\ra\r").silent(), "a\nb\n");
 }
 
 #[test]
