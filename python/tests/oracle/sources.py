@@ -65,6 +65,9 @@ def pieces_of(source: Source) -> list[pa.Table]:
                 continue
 
             values = KINDS[name].values
+            if source.format == "csv":
+                # A column of only such cells would be ordered as numbers, which test_orders.py tests.
+                values = pa.array([text.replace("1", "1a") for text in values.to_pylist()], values.type)
             indexes = chance.choices([None, *range(len(values))], k=size)
             columns[name] = values.take(pa.array(indexes, pa.int32()))
         pieces.append(pa.table(columns))
