@@ -87,6 +87,16 @@ def test_numbers_whose_order_the_file_has_lost_are_not_ordered() -> None:
     assert gm.read_parquet("in.parquet").map_batches(lambda batch: [batch["grade"].type.ordered], format="pyarrow").collect() == [False]
 
 
+def test_categories_that_rows_have_lost_are_not_sorted_as_text() -> None:
+    sizes = pd.Categorical(["high", "low"], ["low", "high"], ordered=True)
+    rows = gm.from_list(pd.DataFrame({"size": sizes}), parts=1)
+    with pytest.raises(gm.JobError, match=r"'size' would lose their order.*with_column"):
+        rows.map_batches(lambda frame: frame.assign(pair=[(1, "a")] * len(frame)), format="pandas").sort_by("size").collect()
+
+    rows = rows.with_column("pair", lambda frame: [(1, "a")] * len(frame), format="pandas")
+    assert [row["size"] for row in rows.sort_by("size").collect()] == ["low", "high"]
+
+
 def labelled(path: str, names: list[str] | None) -> gm.Dataset[Any]:
     features = {"label": {"names": names, "_type": "ClassLabel"}}
     metadata = {"huggingface": json.dumps({"info": {"features": features}})} if names else None

@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import functools
 from itertools import chain
-from typing import TYPE_CHECKING, Any, Callable, Iterator, Mapping, NamedTuple
+from typing import TYPE_CHECKING, Any, Callable, Iterator, Mapping, NamedTuple, Sequence
 
 from gristmill._codec import tensors
 from gristmill._codec.arrow import (
@@ -37,6 +37,7 @@ from gristmill._codec.nearest import (
 from gristmill._codec.series import cells_of, is_pandas_array, is_series
 from gristmill._codec.tables import Unsettled, distinct_names, is_table, records_of
 from gristmill._codec.types import NUMPY_TIME_KINDS
+from gristmill._script.failures import UserError
 from gristmill._script.user_warnings import note
 from gristmill._script.values import IMMUTABLE
 
@@ -154,6 +155,34 @@ def returned_records(table: Any, like: pa.Schema | None) -> Any:
             for row, cell in zip(rows, cells):
                 row[field.name] = cell
     return rows
+
+
+def refuse_lost_order(table: Any, names: Sequence[str]) -> None:
+    """Raises if one of these columns has categories in an order that the table's rows will lack."""
+    for name in names:
+        categories = ordered_categories(table, name)
+        if categories != sorted(categories):
+            raise UserError(
+                f"the categories of the column {name!r} would lose their order, because another "
+                "column of the function's result has values that Arrow would change, such as "
+                "tuples or new times; add that column with with_column"
+            )
+
+
+def ordered_categories(table: Any, name: str) -> list[str]:
+    """The categories of a column of a frame, if they are ordered texts."""
+    is_frame = hasattr(type(table), "iloc") or hasattr(type(table), "to_series")
+    categories: Any = ()
+    if type(table) is Unsettled and name in table.batch.schema.names:
+        column = table.batch[name]
+        if is_ordered(column.type):
+            categories = as_list(column.dictionary)
+    elif is_frame and name in table.columns:
+        dtype = table[name].dtype
+        is_polars_enum = type(dtype).__name__ == "Enum"
+        if is_polars_enum or getattr(dtype, "ordered", False):
+            categories = dtype.categories
+    return [category for category in categories if isinstance(category, str)]
 
 
 def depends_on_library(type_: pa.DataType) -> bool:

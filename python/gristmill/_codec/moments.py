@@ -122,7 +122,10 @@ def moment_of(nanoseconds: int, zone_name: str | None = None) -> datetime:
 def told_apart(moment: datetime) -> datetime:
     if not moment.fold:
         return moment
-    return Repeated.combine(moment.date(), moment.timetz())
+
+    # For a subclass, `combine` would lose the fold.
+    fields = moment.timetuple()[:6]
+    return Repeated(*fields, moment.microsecond, moment.tzinfo, fold=1)
 
 
 class Repeated(datetime):
