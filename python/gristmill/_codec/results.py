@@ -12,7 +12,7 @@ from types import GeneratorType
 from typing import TYPE_CHECKING, Any, Iterable, Iterator
 
 from gristmill._codec import arrow, libraries, series
-from gristmill._codec.array_columns import uuid_columns
+from gristmill._codec.array_columns import first_present, uuid_columns
 from gristmill._codec.cells import as_array, is_array, survive_round_trip
 from gristmill._codec.inference import arrow_column
 from gristmill._codec.nearest import as_list, as_rows
@@ -28,7 +28,7 @@ from gristmill._codec.tables import (
     materialised,
     records_of,
 )
-from gristmill._codec.types import is_record
+from gristmill._codec.types import is_record, is_uuid
 from gristmill._script.values import IMMUTABLE, shown
 
 if TYPE_CHECKING:
@@ -150,7 +150,8 @@ def arrays_to_restore(format_: str, batch: Any) -> pa.RecordBatch | None:
     for name, cells in columns_of(as_dicts(batch)).items():
         classes = set(map(type, cells))
         has_times = any(issubclass(cls, datetime) for cls in classes)
-        if has_times or classes & {float, type(None)}:
+        has_uuids = is_uuid(first_present(cells))
+        if has_times or has_uuids or classes & {float, type(None)}:
             # A column without a type is one that the function has not read.
             with contextlib.suppress(TypeError, ValueError):
                 arrays[name] = arrow_column(name, cells, stacks=True)

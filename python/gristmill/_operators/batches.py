@@ -16,6 +16,7 @@ from gristmill._codec.casts import cast, typed_column
 from gristmill._codec.schemas import Columns
 from gristmill._codec.tables import Whole, as_arrow, as_row
 from gristmill._operators.base import Beginning, Each, Operator
+from gristmill._operators.ends import End
 from gristmill._script.context import Scope
 from gristmill._script.failures import UserError
 from gristmill._script.values import shown
@@ -313,6 +314,11 @@ class Unpack(Operator):
     def begin(self) -> None:
         self.keeps_tables = self.out.keeps_tables
 
+        # The columns by which the results are sorted next.
+        self.sort_keys: list[str] = []
+        if isinstance(self.out, End) and isinstance(self.out.end, dict):
+            self.sort_keys = self.out.end.get("order", [])
+
     def with_dropped(self, like: pa.Schema) -> pa.Schema:
         import pyarrow
 
@@ -334,6 +340,7 @@ class Unpack(Operator):
                     batches = libraries.batches_of(table, self.out.keeps_rows, like)
 
                 if batches is None:
+                    libraries.refuse_lost_order(table, self.sort_keys)
                     self.out.write(libraries.returned_records(table, like))
                 else:
                     for batch in batches:
