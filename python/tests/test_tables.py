@@ -56,7 +56,7 @@ def test_tables_of_other_libraries_are_rows() -> None:
     assert gm.from_list(ROWS).map_batches(polars.from_arrow, format="pyarrow").collect() == ROWS
 
 
-def test_no_column_vanishes_because_of_its_name(capsys: pytest.CaptureFixture[str]) -> None:
+def test_no_column_vanishes_because_of_its_name() -> None:
     table = pa.table([[1], [2]], names=["price", "price"])
     for refused in (
         lambda: gm.from_list(table),
@@ -67,7 +67,7 @@ def test_no_column_vanishes_because_of_its_name(capsys: pytest.CaptureFixture[st
         with pytest.raises(ValueError, match="'price' is repeated"):
             refused()
     pq.write_table(table, "in.parquet")
-    with pytest.raises(gm.Error, match=r"in\.parquet has several columns named 'price'"):
+    with pytest.raises(gm.JobError, match=r"in\.parquet has several columns named 'price'"):
         gm.read_parquet("in.parquet").collect()
 
 
