@@ -74,8 +74,8 @@ const EMBEDDED: Programs = package!(
     "_dataset/": "__init__" "actions" "annotations" "arguments" "base" "cast_types" "check" "dataset" "declarations"
         "file_heads" "given_records" "iteration" "joins" "keys_method" "keywords" "known_columns" "options" "reading"
         "reprs" "result" "saved_calls" "service_options" "sources" "splits" "table" "totals" "write_options" "writers";
-    "_job_file/": "__init__" "check" "counter_names"
-        "fingerprints" "job" "operators" "shadowed_builtins" "state" "steps";
+    "_job_file/": "__init__" "check" "counter_names" "fingerprints" "job" "operators" "shadowed_builtins" "state"
+        "steps";
     "_operators/": "__init__" "addition" "base" "batches" "chains" "choosing" "columns" "combine" "declared" "each"
         "ends" "flows" "groups" "handover" "joins" "limits" "numbering" "ordering" "readings" "reshaping" "saved_tables"
         "skipped" "sums" "surveys" "totals" "views";
