@@ -89,7 +89,8 @@ fn keys_and_values_keep_their_python_types() {
     assert_eq!(f.made(code, &[]), expected);
     let f = folder(b"\xfa\xfb a\r\nb\n".as_slice());
     let echo = "def map(key, value):\n    yield value, 1\n";
-    f.python(echo, &["in"]).refused("not UTF-8 (0xFA at its byte 0)");
+    let refused = f.python(echo, &["in"]);
+    assert!(refused.code != Some(0) && refused.err.contains("not UTF-8 (0xFA at its byte 0)"), "{}", refused.err);
     assert_eq!(f.python(echo, &["in", "--skip-bad-records", "1"]).out, "b\t1\n");
 }
 
