@@ -187,9 +187,9 @@ fn sort_orders_rows_as_gnu_sort_does() {
 #[test]
 fn a_carriage_return_without_a_line_feed_ends_words_but_no_records() {
     let f = Folder::new();
-    f.file("cr", "b\ra\rb\r");
-    assert_eq!(result(&f, "sort cr"), "b\ra\rb\r\n");
-    assert_eq!(result(&f, "wordcount cr"), "a\t1\nb\t2\n");
+    f.file("cr", "c\nb\ra\rb\n");
+    assert_eq!(result(&f, "sort cr"), "b\ra\rb\nc\n");
+    assert_eq!(result(&f, "wordcount cr"), "a\t1\nb\t2\nc\t1\n");
 }
 
 #[test]
