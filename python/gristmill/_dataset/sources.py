@@ -15,8 +15,8 @@ from gristmill._codec.tables import distinct_names, is_table, materialised, reco
 from gristmill._connectors import fragments
 from gristmill._connectors.files import OpenFiles
 from gristmill._dataset.arguments import at_least, column_names
-from gristmill._dataset.given_records import records_meant
 from gristmill._dataset.dataset import Dataset, files, skipped_in
+from gristmill._dataset.given_records import records_meant
 from gristmill._dataset.reading import Filters, Types, filters_of, type_settings
 from gristmill._dataset.result import Detached, Result, written
 from gristmill._operators import each
