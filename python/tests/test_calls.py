@@ -121,7 +121,7 @@ def test_calls_in_flight_reach_their_bound_and_never_exceed_it(place: str, is_as
                 pass
             return self.end(n)
 
-    made = gm.from_list(range(1000), parts=2).map(Async if is_async else Plain, concurrency=40).collect()
+    made = gm.from_list(range(1000), parts=2).map(Async if is_async else Plain, concurrency=40, stateful=False).collect()
     assert [n for n, _ in made] == list(range(1000))
     assert 20 <= max(most for _, most in made) <= 40
 
@@ -141,7 +141,7 @@ def test_a_record_is_tried_again_as_it_was_and_counts_once(place: str, concurren
             return n
 
     rows = gm.from_list([[n] for n in range(20)], parts=1)
-    again = rows.map(Flaky, retries=2, concurrency=concurrency)
+    again = rows.map(Flaky, retries=2, concurrency=concurrency, stateful=False)
     assert again.collect() == list(range(20)) and again.counters == {"calls:good": 20}
     with pytest.raises(ZeroDivisionError) as raised:
         rows.map(lambda row: 1 / (row[0] % 10 - 3), retries=1, concurrency=concurrency).collect()

@@ -354,7 +354,8 @@ def test_all_calls_are_in_flight_once_one_has_succeeded() -> None:
             if n:
                 await self.is_full.wait()
 
-    assert gm.from_list(range(50), parts=1).map(Meeting, concurrency=50, timeout=60, on_error="skip", max_failures=0).count() == 50
+    met = gm.from_list(range(50), parts=1).map(Meeting, concurrency=50, timeout=60, on_error="skip", max_failures=0, stateful=False)
+    assert met.count() == 50
 
 
 def test_a_job_whose_calls_all_fail_warns_and_names_the_error(place: str) -> None:

@@ -31,7 +31,7 @@ def is_running(pid: int) -> bool:
 def test_interpreters_stay_between_actions_and_captured_values_do_not() -> None:
     table = {n: n for n in range(50_000)}
     with gm.local(threads=1):
-        places = [gm.from_list([n]).map(lambda _, n=n: (os.getpid(), table.pop(7), n)).collect()[0][:2] for n in range(3)]
+        places = [gm.from_list([n]).map(lambda _, n=n: (os.getpid(), table.pop(7), n), stateful=False).collect()[0][:2] for n in range(3)]
         assert len(set(places)) == 1 and places[0][0] != os.getpid()
         table[7] = -1
         assert gm.from_list([7]).map(lambda n: table[n]).collect() == [-1]

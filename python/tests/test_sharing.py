@@ -90,7 +90,7 @@ def test_idle_slots_of_a_cluster_take_part(request: Any) -> None:
         return os.getcwd()
 
     with choose("cluster", request):
-        data = gm.from_list([N]).flat_map(range).map(lambda n: (n, process(n)))
+        data = gm.from_list([N]).flat_map(range).map(lambda n: (n, process(n)), stateful=False)
         found = data.collect()
     assert [n for n, _ in found] == list(range(N)) and data.counters == {"calls:all": N}
     assert len({folder for _, folder in found}) > 1
