@@ -90,7 +90,7 @@ def test_a_retry_reads_a_file_from_its_start_and_a_skipped_one_gives_nothing(pla
         with zipfile.ZipFile(f"{place}/{name}", "w") as archive:
             for n in range(6):
                 archive.writestr(str(n), bytes([n]) * (1 << 20))
-    found = gm.open_files(place).flat_map(members, retries=1, on_error="skip").map(lambda member: member[0])
+    found = gm.open_files(place).flat_map(members, retries=1, on_error="skip", stateful=False).map(lambda member: member[0])
     assert found.collect() == list(range(6))
     assert [one["file"] for one in found.skipped] == [f"{place}/bad"]
 
