@@ -165,11 +165,13 @@ def test_the_command_line_adds_too(store: Path, monkeypatch: pytest.MonkeyPatch,
         succeeds("run", "sort", f"./{logs}" if night else logs, "-o", f"{logs}-run", "--append", "--only-new")
         job = succeeds("submit", "sort", logs, "-o", f"{logs}-submit", "--append", "--only-new", "--context=test", "--json")
     assert succeeds("cat", f"{logs}-run") == succeeds("job", "result", json.loads(job)["job"], "--context=test") == "b\na\n"
+    succeeds("run", "sort", logs, "-o", f"{logs}-nest/table", "--append")
     for words, code, why in [
         (f"{logs} -o {logs}-submit --append --only-new", 1, "fill it either on a cluster or without one"),
         (f"{logs} -o {logs}-run --append --only-new=other", 2, "no input of this name"),
         (f"- -o {logs}-run --append --only-new", 2, "can be read only once"),
-        (f"ann/{tmp_path.name} -o {logs}-run --append", 2, "which the job would add to"),
+        (f"ann/{tmp_path.name} -o {logs}-run --append", 1, "is the output of a job, among other input"),
+        (f"{logs}-nest -o {logs}-nest/table --append", 2, "which the job would add to"),
         (f"{logs} -o {logs}-new --replace-partitions", 1, "needs --partition-by"),
         (f"{logs} --append", 2, "needs an output folder"),
     ]:
@@ -182,7 +184,7 @@ def test_csv_keeps_the_order_of_its_columns() -> None:
     gm.from_list([{"a": 1, "b": 2}]).write_csv("table", compress="zstd")
     for row in {"b": 4, "a": 3}, {"c": 6, "b": 5}:
         add("table", [row], "csv")
-    assert succeeds("cat", "table") == "a,b\n1,2\n3,4\na,b,c\n,5,6\n"
+    assert succeeds("cat", "table") == "a,b,c\n1,2,\n3,4,\n,5,6\n"
 
 
 def test_readers_see_one_version_after_a_writer_has_died(place: str) -> None:

@@ -65,8 +65,10 @@ fn a_dataset_is_an_app_of_the_command_line() {
 }
 
 #[test]
-fn a_misread_input_gets_a_note() {
-    let (messages, counts) = program("words in out", &[("in", "a b\ra\r")], "part-00000");
-    assert!(messages.starts_with("gristmill: note: in"), "{messages}");
-    assert_eq!(counts, "a\t2\nb\t1\n");
+fn a_title_above_the_header_gets_a_note() {
+    let arguments = "run cities --input users=u.csv --input orders=o.jsonl --output-format csv -o out";
+    let users = format!("Our users\n\n{USERS}");
+    let (messages, table) = program(arguments, &[("u.csv", &users), ("o.jsonl", ORDERS)], "part-00000.csv");
+    assert!(messages.contains("u.csv has rows above its header"), "{messages}");
+    assert_eq!(Vec::from_iter(table.lines()), ["name,cents", "Lima,100", "Oslo,255"]);
 }
