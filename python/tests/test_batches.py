@@ -143,7 +143,13 @@ def test_a_function_may_use_its_memory_again() -> None:
 def test_rows_of_stored_batches_are_those_of_their_library() -> None:
     table = typed(5)
     frame = pd.DataFrame({"at": pd.to_datetime(["2026-01-01"]), "set": [{1}]})
-    for given_, rows in ((table, table.to_pylist()), (frame, frame.to_dict("records")), (frame[["at"]], frame[["at"]].to_dict("records"))):
+    table_rows = table.to_pylist()
+    for row in table_rows:
+        # In a row, only a time with nanoseconds is a Timestamp.
+        if row["at"] is not None and not row["at"].nanosecond:
+            row["at"] = row["at"].to_pydatetime()
+
+    for given_, rows in ((table, table_rows), (frame, frame.to_dict("records")), (frame[["at"]], frame[["at"]].to_dict("records"))):
         assert repr(gm.from_list(given_).repartition(2).collect()) == repr(rows)
     large = gm.from_list(pa.table({"n": [2**53 + 1, None]})).map_batches(same, format="pandas")
     assert large.collect() == [{"n": 2**53 + 1}, {"n": None}]
@@ -271,7 +277,7 @@ def test_masks_of_different_sizes_keep_their_shapes() -> None:
     assert rows.map_batches(dict, format="numpy").to_arrow()["mask"].to_pylist() == masks
 
 
-def test_images_of_different_sizes_keep_their_shapes(capfd: pytest.CaptureFixture[str]) -> None:
+def test_images_of_different_sizes_keep_their_shapes() -> None:
     def image(row: dict[str, int]) -> Any:
         return np.full((row["n"], 2, 3), row["n"], "uint8") if row["n"] else None
 
@@ -283,7 +289,4 @@ def test_images_of_different_sizes_keep_their_shapes(capfd: pytest.CaptureFixtur
     described = images.with_column("form", describe, format="numpy")
     assert described.to_arrow()["form"].to_pylist() == ["uint8 (2, 2, 3)", "none", "uint8 (3, 2, 3)"]
     assert images.map_batches(dict, format="numpy").to_arrow().to_pydict() == images.to_arrow().to_pydict()
-    assert "numpy.asarray" not in capfd.readouterr().err
-
-    assert described.map(lambda row: type(row["image"]).__name__).first() == "list"
-    assert "the column 'image' into a table" in capfd.readouterr().err
+    assert described.map(lambda row: getattr(row["image"], "shape", None)).collect() == [(2, 2, 3), None, (3, 2, 3)]
