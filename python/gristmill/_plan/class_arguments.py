@@ -7,14 +7,22 @@ such as `int` or a dataclass, is built from each record.
 from __future__ import annotations
 
 import inspect
+import types
 from typing import Any, Mapping, Sequence
 
 
 def has_callable_instances(function: Any) -> bool:
     """Python's own classes, such as `itemgetter`, are built from each record all the same."""
-    if not isinstance(function, type) or function.__module__ in ("builtins", "operator"):
+    if not isinstance(function, type):
         return False
-    return any("__call__" in vars(base) for base in function.__mro__)
+
+    methods = [vars(base)["__call__"] for base in function.__mro__ if "__call__" in vars(base)]
+    if not methods:
+        return False
+
+    # The module alone does not tell, because a class that `exec` defines may name `builtins`.
+    is_compiled = isinstance(methods[0], types.WrapperDescriptorType)
+    return not (is_compiled and function.__module__ in ("builtins", "operator"))
 
 
 def mismatch(cls: type, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str | None:
