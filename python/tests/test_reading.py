@@ -93,7 +93,7 @@ def test_json_gives_the_columns_that_are_asked_for() -> None:
     rows = [{"a": 3, "b": [1, {"a": 2}]}, {"a": None, "b": None}]
     data = gm.read_json("in.jsonl", ["a", "b"])
     assert repr(data.collect()) == repr(rows) == repr(data.write_json("out").output.collect())
-    Path("in.jsonl").write_text('{"a": 1}\n[1]\n{"a": 1, "c": tru}\n')
+    Path("in.jsonl").write_text('{"a": 1, "b": null}\n[1]\n{"a": 1, "c": tru}\n')
     with gm.local(skip_bad_records=2):
         result = data.write_parquet("skipped")
     assert (result.output.collect(), result.bad_records) == ([{"a": 1, "b": None}], 2)
