@@ -96,7 +96,7 @@ fn delimited_records_do_not_depend_on_the_chunk_size() {
 #[test]
 fn rows_and_elements_do_not_depend_on_chunks_or_on_how_files_are_stored() {
     let rows = |n: u32| format!("k{}:{n};\"caf\u{e9}\n{}\"\n", n % 50, "x;\"\"\n".repeat(n as usize % 4));
-    let elements = |n: u32| format!("<p a='{n}'>\nk{}:{n}</p>\n{}", n % 50, "<pp>\n".repeat(n as usize % 4));
+    let elements = |n: u32| format!("<p a='{n}'>\nk{}:{n}</p>\n{}", n % 50, "<pp/>\n".repeat(n as usize % 4));
     let text = |record: &dyn Fn(u32) -> String| (0..9_000).map(record).collect::<String>();
     for (format, text) in [("csv", text(&rows)), ("xml:p", text(&elements))] {
         let shape = Shape { format: format.parse().unwrap(), ..Shape::parts(2) };
