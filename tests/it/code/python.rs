@@ -484,7 +484,7 @@ fn strings_and_lists_are_not_taken_for_pairs() {
         );
     }
     assert_eq!(f.made("def map(key, value):\n    return value, 1\n", &[]), "ab cd\t1\n");
-    assert_eq!(f.made("def map(key, value):\n    return ('a', 1), ('b', 2)\n", &[]), "a\t1\nb\t2\n");
+    assert_eq!(f.made("def map(key, value):\n    return [('a', 1), ('b', 2)]\n", &[]), "a\t1\nb\t2\n");
 }
 
 /// Groups above 4 MiB are not held in memory, but code that works on small groups must work on them too.
