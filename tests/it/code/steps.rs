@@ -276,7 +276,7 @@ fn flags_that_shape_the_output_apply_to_the_last_step_only() {
     assert_eq!((f.names("kept"), f.read("kept/pairs/part-00000")), (vec!["pairs".into()], "a\té\nb\t2\nc\t3\n".into()));
     assert_eq!((&report["inputs"], &report["output_records"]), (&json!(1), &json!(3)));
     assert_eq!(run(&f, &code, "in -o other --keep-steps kept").code, Some(5));
-    assert_eq!(run(&f, &code, "in --keep-steps kept --overwrite").code, Some(0));
+    assert_eq!(run(&f, &code, "in --encoding latin-1 --keep-steps kept --overwrite").code, Some(0));
     assert!(run(&f, &code, "kept/pairs --keep-steps kept --overwrite").err.contains("without inputs of the job"));
     assert_eq!(run(&f, &code, "in -o keys --split-by-key --encoding latin-1").code, Some(0));
     assert_eq!(f.names("keys"), ["2", "3", "_SUCCESS", "é"]);
