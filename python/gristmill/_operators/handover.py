@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Iterator, Sequence
 
 from gristmill._calls.function import FLAT
-from gristmill._codec.detached import all_detached
+from gristmill._codec.detached import Copier
 from gristmill._operators.base import Each, Operator
 from gristmill._script.effects import effects_of
 from gristmill._task.views import View
@@ -22,13 +22,14 @@ class Copying(Writer):
 
     def __init__(self, out: Writer) -> None:
         self.out = out
+        self.copier = Copier()
         self.takes_tables = out.takes_tables
         self.keeps_rows = out.keeps_rows
         self.keeps_tables = out.keeps_tables
         self.is_shuffled = out.is_shuffled
 
     def write(self, records: Records) -> None:
-        self.out.write(all_detached(records))
+        self.out.write(self.copier.copy_all(records))
 
     def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
         self.out.write_table(batch, is_borrowed)
