@@ -11,6 +11,7 @@ import json
 import math
 import pickle
 import struct
+import re
 import subprocess
 import sys
 from datetime import date, datetime, time, timedelta, timezone
@@ -104,6 +105,9 @@ def is_cell(got: str | None, want: Any, has_null: bool) -> bool:
         return want is None and got == (None if has_null else "")
     if isinstance(want, float):
         return is_same(float(got), want)
+    # Other readers see the apostrophe before text that a spreadsheet would take for a formula.
+    if has_null and isinstance(want, (str, bytes)) and re.match(r"'* *[\t\r\n+]", as_json(want)):
+        return got == "'" + as_json(want)
     return got == as_json(want) if isinstance(as_json(want), str) else is_same(json.loads(got), as_json(want))
 
 
