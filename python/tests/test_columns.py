@@ -403,7 +403,7 @@ def test_categories_keep_their_order(compress: Any) -> None:
     )
     data.shuffle(1).sort_by("n").limit(700).write_parquet("sorted")
     pd.testing.assert_series_equal(pd.read_parquet("sorted")["level"], frame["level"][:700])
-    assert data.sort_by("level").first()["level"] == frame["level"].min()
+    assert data.sort_by("level", reverse=True).first()["level"] == frame["level"].max()
     frame.assign(level=frame["level"].cat.reorder_categories(names[::-1])).to_parquet("other.parquet")
     gm.read_parquet("*.parquet").write_parquet("both")
     assert not pd.read_parquet("both")["level"].cat.ordered
