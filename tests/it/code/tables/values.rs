@@ -103,7 +103,8 @@ fn joined(left: &str, right: &str, join: &str) -> [Ended; 2] {
          def both(key, a, b):\n    {join}\nsteps = [step(map=by, join=both)]\n"
     );
     let ends = ["", "--reducers 2"].map(|flag| f.job(&code, &format!("--input a=a --input b=b --json {flag}")));
-    assert!(ends[0].err.contains("broadcast") && !ends[1].err.contains("broadcast"), "{ends:?}");
+    let is_broadcast = |done: &Ended| done.err.contains("broadcast") || done.err.contains("with a in memory");
+    assert!(is_broadcast(&ends[0]) && !is_broadcast(&ends[1]), "{ends:?}");
     ends
 }
 
@@ -116,10 +117,14 @@ fn a_join_function_may_change_its_rows() {
 }
 
 #[test]
-fn a_join_of_keys_of_different_types_gets_a_note_and_missing_keys_match() {
+fn a_join_of_keys_of_different_types_fails_and_missing_keys_match() {
     let rows = |quote| String::from_iter((0..9).map(|n| format!("{{\"k\": {quote}{n}{quote}}}\n"))) + "{\"k\": null}\n";
     for done in joined(&rows(""), &rows("\""), "return 'both'") {
-        assert_eq!(done.noted("keys of the types number and str"), "both\n");
+        assert_eq!(done.code, Some(3));
+        assert!(done.err.contains("cannot match keys of the types number and str"), "{done:?}");
+    }
+    for done in joined(&rows(""), &"{\"k\": null}\n".repeat(99), "return 'both'") {
+        assert_eq!(done.result(), "both\n".repeat(99));
     }
     for done in joined("{\"k\": NaN}\n", "{\"k\": NaN}\n", "return 'both'") {
         assert_eq!((done.result(), done.err.contains("types")), ("nan\tboth\n", false));
