@@ -136,11 +136,13 @@ async fn links_in_a_store_are_not_followed() {
     assert_eq!(served.ask("GET", "/v1/data/in/a", "", b""), (200, "a".into()));
     let (code, said) = served.ask("GET", "/v1/data/in/leak", "", b"");
     assert!(code == 404 && said.contains("symbolic link"), "{code}: {said}");
-    // Jobs do not read links either: a link that is named as an input is refused, and a link in a folder is skipped.
+    // Jobs do not read links either: a link is refused, whether it is named as an input or lies in a folder.
     let run = |served: &Served, arguments: &str| served.folder.run(&format!("{arguments} --at {}", served.at));
     let done = run(&served, "submit wordcount in/leak -o o1");
     assert!(done.code == Some(1) && done.err.contains("in/leak"), "{done:?}");
     let done = run(&served, "submit wordcount in/ -o o2");
+    assert!(done.code == Some(3) && done.err.contains("contains the symbolic link 'in/leak'"), "{done:?}");
+    let done = run(&served, "submit wordcount in/a* -o o2");
     assert_eq!(done.code, Some(0), "{done:?}");
     assert_eq!(served.ask("GET", "/v1/data/o2/part-00000", "", b""), (200, "a\t1\n".into()));
     assert_eq!(files(&served.folder.path().join("outside")), before);
