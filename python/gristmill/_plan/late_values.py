@@ -17,7 +17,7 @@ from gristmill._client.errors import UsageError
 from gristmill._operators.base import Operator
 from gristmill._plan import nodes
 from gristmill._plan.captures import Captured, FunctionCapture, References, Site, is_by_name
-from gristmill._script.bytecode import operands
+from gristmill._script.bytecode import cells_of, operands
 from gristmill._script.memory import is_unset
 
 STORES = ("STORE_NAME", "STORE_GLOBAL", "STORE_DEREF")
@@ -93,8 +93,8 @@ class Rebinding:
         for name in operands(code, "LOAD_GLOBAL"):
             if name in old_globals:
                 new_globals[name] = self.value_for(old_globals, name, old_globals[name])
-        for name, old_cell, new_cell in zip(code.co_freevars, old_cells, new_cells):
-            new_cell.cell_contents = self.value_for(old_cell, name, old_cell.cell_contents)
+        for name, cell in cells_of(function):
+            self.copies[id(cell)].cell_contents = self.value_for(cell, name, cell.cell_contents)
         return copy
 
 
