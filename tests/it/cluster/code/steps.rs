@@ -199,7 +199,7 @@ fn failures_name_their_step() {
     cluster.folder.file("store/in", "a\n");
     cluster.folder.file("store/taken/file", "");
     cluster.folder.file("store/old/1/file", "");
-    let code = "inputs = ['a', 'b']\ndef one(key, line): yield line, 1\n\
+    let code = "inputs = ['a', 'b']\ndef one(key, line): yield str(line), 1\n\
         steps = [step(inputs='a', map=one), step(name='bad', inputs=['1', 'b'], map=one, reduce=lambda *_: 1 / 0)]";
     save(&cluster.folder, code);
     for (flags, code, message) in [

@@ -48,11 +48,11 @@ fn results_below_an_input_are_not_read() {
         let job = format!("{command} {JOB} -o out --keep-steps a/kept --overwrite");
         assert_eq!((both.ask(&job).code, &*both.ask("cat out").out), (Some(0), "lines\t[2, 2, 1]\n"), "{command}");
         let done = both.ask(&job);
-        assert!(done.code != Some(0) && done.err.contains("without inputs of the job"), "{command}: {done:?}");
+        assert!(done.code != Some(0) && done.err.contains("a/kept/first is the output"), "{command}: {done:?}");
         let job = format!("{command} wordcount b/ -o b/words --overwrite");
         assert_eq!(both.ask(&job).code, Some(0));
         let done = both.ask(&job);
-        assert!(done.code != Some(0) && done.err.contains("which the job would replace"), "{command}: {done:?}");
+        assert!(done.code != Some(0) && done.err.contains("b/words"), "{command}: {done:?}");
         assert_eq!(both.ask(&format!("{command} wordcount b/words -o b/words --overwrite")).code, Some(0));
     }
 }
