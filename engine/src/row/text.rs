@@ -196,3 +196,29 @@ fn write_string(mut text: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
     out.push(b'"');
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::format::chunk::{Csv, Table};
+
+    proptest! {
+        #[test]
+        fn written_text_is_no_formula_and_is_read_back(texts in vec("['=\\-+@＝ \t\n\",5a]{0,4}", 2)) {
+            let values: Vec<_> = texts.iter().map(|text| Value::text(text.as_bytes())).collect();
+            let mut row = Vec::new();
+            csv_row(&[&values[0], &values[1]], true, &mut row).unwrap();
+
+            let cells_below = |header: &[u8]| {
+                let (_, cells) = Table::new(Csv::default(), header).rows(&row).next().unwrap();
+                Vec::from_iter(cells.map(|cell| String::from_utf8(cell.into()).unwrap()))
+            };
+            prop_assert_eq!(cells_below(b",a,b\n"), texts);
+            let is_formula = |cell: &String| !cell.starts_with('\'') && needs_apostrophe(cell.as_bytes());
+            prop_assert!(!cells_below(b",a,b\r\n").iter().any(is_formula));
+        }
+    }
+}

@@ -76,30 +76,3 @@ impl Csv {
         false
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use proptest::collection::vec;
-    use proptest::prelude::*;
-
-    use super::super::Table;
-    use super::*;
-    use crate::row::Value;
-    use crate::row::text::csv_row;
-
-    proptest! {
-        #[test]
-        fn written_text_is_no_formula_and_is_read_back(texts in vec("['=\\-+@＝ \t\n\",5a]{0,4}", 2)) {
-            let values: Vec<_> = texts.iter().map(|text| Value::text(text.as_bytes())).collect();
-            let mut row = Vec::new();
-            csv_row(&[&values[0], &values[1]], true, &mut row).unwrap();
-
-            let cells_below = |header: &[u8]| {
-                let (_, cells) = Table::new(Csv::default(), header).rows(&row).next().unwrap();
-                Vec::from_iter(cells.map(|cell| String::from_utf8(cell.into()).unwrap()))
-            };
-            prop_assert_eq!(cells_below(b",a,b\n"), texts);
-            prop_assert!(!cells_below(b",a,b\r\n").iter().any(|cell| is_formula(cell.as_bytes())));
-        }
-    }
-}
