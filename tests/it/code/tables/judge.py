@@ -10,8 +10,8 @@ import glob
 import json
 import math
 import pickle
-import struct
 import re
+import struct
 import subprocess
 import sys
 from datetime import date, datetime, time, timedelta, timezone
@@ -107,7 +107,7 @@ def is_cell(got: str | None, want: Any, has_null: bool) -> bool:
         return is_same(float(got), want)
     # Other readers see the apostrophe before text that a spreadsheet would take for a formula.
     if has_null and isinstance(want, (str, bytes)) and re.match(r"'* *[\t\r\n+]", as_json(want)):
-        return got == "'" + as_json(want)
+        return bool(got == "'" + as_json(want))
     return got == as_json(want) if isinstance(as_json(want), str) else is_same(json.loads(got), as_json(want))
 
 
