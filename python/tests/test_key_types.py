@@ -9,7 +9,6 @@ from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
-import duckdb
 import gristmill as gm
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -51,6 +50,7 @@ def test_csv_joins_numbers_as_in_duckdb(how: Any, is_csv_left: bool) -> None:
     numbers = [1, *chance.choices([1, 2, 3, 10, None, 8], k=6)]
     sides = [csv_of(texts), chance.choice([parquet_of, json_of, mapped])(numbers)]
 
+    duckdb = pytest.importorskip("duckdb", reason="needs DuckDB")
     database = duckdb.connect()
     database.register("b", pa.Table.from_pylist(rows_of(numbers, "b")))
     database.sql("create table a as from read_csv('a.csv', types={'id': 'double'})")

@@ -66,6 +66,7 @@ def test_an_array_of_another_shape_fits_no_tensor() -> None:
 @pytest.mark.parametrize("as_table", [True, False])
 @pytest.mark.parametrize("format_", ["pyarrow", "pandas", "polars", "numpy"])
 def test_arrays_pass_a_function_over_frames(as_table: bool, format_: str) -> None:
+    pytest.importorskip(format_, reason=f"needs {format_}")
     table = pa.table({"n": [1, 2]})
     rows = gm.from_list(table if as_table else table.to_pylist()).with_column("v", lambda row: np.full((2, 1), row["n"], "float32"))
     rows = rows.map_batches(lambda frame: frame, format=format_)

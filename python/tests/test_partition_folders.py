@@ -7,7 +7,6 @@ import random
 from pathlib import Path
 from typing import Any
 
-import duckdb
 import gristmill as gm
 import pyarrow as pa
 import pyarrow.dataset as ds
@@ -86,6 +85,7 @@ def test_other_tools_find_a_column_with_punctuation() -> None:
     name = "price (net), 5%"
     gm.from_list([{name: 1, "n": 2}]).write_parquet("out", partition_by=name)
     assert name in pq.read_table("out").column_names
+    duckdb = pytest.importorskip("duckdb", reason="needs DuckDB")
     assert name in duckdb.sql("from 'out/**/*.parquet'").columns
     assert gm.read_parquet("out").collect() == [{"n": 2, name: 1}]
     assert json.loads(succeeds("cat", "out")) == {"n": 2, name: 1}

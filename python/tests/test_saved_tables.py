@@ -15,7 +15,6 @@ from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Any, NamedTuple
 
-import duckdb
 import gristmill as gm
 import pytest
 from conftest import chance_for
@@ -130,6 +129,7 @@ def test_json_keeps_every_field(round_: int) -> None:
 
 @pytest.mark.parametrize("time_format", TIME_FORMATS)
 def test_inferred_times_are_those_of_duckdb(time_format: str) -> None:
+    duckdb = pytest.importorskip("duckdb", reason="needs DuckDB")
     chance = chance_for(time_format)
     # The last day of a year shows the order of the fields.
     moments = [datetime(2025, 12, 31) - timedelta(seconds=chance.randrange(10**9)) for _ in range(20)]

@@ -139,6 +139,7 @@ def check_random_shapes(chance: random.Random, may_need_actors: bool) -> None:
 @pytest.mark.slow
 @pytest.mark.one_version
 def test_random_shapes_give_the_records_of_a_plain_loop() -> None:
+    pytest.importorskip("polars", reason="needs Polars")
     chance = chance_for("shapes")
     with gm.in_process():
         for _ in range(40):
@@ -148,6 +149,7 @@ def test_random_shapes_give_the_records_of_a_plain_loop() -> None:
 @pytest.mark.slow
 @pytest.mark.one_version
 def test_random_shapes_of_classes_and_async_functions_give_the_records_of_a_plain_loop() -> None:
+    pytest.importorskip("polars", reason="needs Polars")
     chance = chance_for("shapes in actors")
     with gm.in_process():
         for _ in range(20):
