@@ -96,6 +96,7 @@ def test_a_join_keeps_the_cells_and_types_of_its_keys() -> None:
         (str(uuid.UUID(int=5)), uuid.UUID(int=5)),
     ],
 )
+@pytest.mark.one_version
 def test_csv_is_read_as_the_other_side(text: str, key: Any) -> None:
     assert csv_of([text]).join(parquet_of([key]), "id").collect() == [{"id": text, "a": "a0", "b": "b0"}]
 
