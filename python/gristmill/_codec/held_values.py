@@ -16,7 +16,7 @@ from typing import Any
 
 from gristmill._script.values import IMMUTABLE
 
-# A pickle has only the names of these, so they are no part of a value.
+# Pickle stores objects of these types by name, so it does not copy their content.
 NAMED = (type, types.ModuleType, types.FunctionType, types.BuiltinFunctionType, enum.Enum)
 
 

@@ -314,7 +314,7 @@ class Unpack(Operator):
     def begin(self) -> None:
         self.keeps_tables = self.out.keeps_tables
 
-        # The columns by which the results are sorted next.
+        # The key columns of the next operator, if that sorts these results.
         self.sort_keys: list[str] = []
         if isinstance(self.out, End) and isinstance(self.out.end, dict):
             self.sort_keys = self.out.end.get("order", [])

@@ -296,8 +296,9 @@ class FunctionCapture:
         self.sites = sites_of(frame)
         # Identifies it to the interpreters of a job.
         self.number = next(NUMBERS)
-        # As the user has declared it, or True once a job has found `found_state`.
+        # The option `stateful`. It becomes True when a job sees the function keep state.
         self.is_stateful: bool | None = None
+        # The expression that the job saw change, such as `self.seen`, or "".
         self.found_state = ""
         self.remember()
 
