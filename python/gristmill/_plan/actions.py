@@ -139,6 +139,7 @@ class Action:
         self, last: Node, sink: tuple[Operator, ...], output: list[str] | None, take: int | None
     ) -> Stored:
         """Starts again whenever a job fails only because of how it was planned."""
+        own_state = stateful.ProgramState(last, self.capture) if self.place._is_attached else None
         while True:
             stateful.run_in_one_task(last)
             try:
@@ -155,6 +156,9 @@ class Action:
                     if cause == Unstorable.caused_by:
                         self.explain_storing(last, error)
                     raise
+
+                if own_state:
+                    own_state.refuse_rerun(error)
 
     def explain_storing(self, last: Node, error: JobError) -> None:
         """Adds to an error why the job has stored records, if the user has not asked for that."""
