@@ -73,7 +73,8 @@ class Service:
         return self.clock() < self.paused_until
 
     def is_on_trial(self) -> bool:
-        return self.function.max_failures is not None and not self.succeeded
+        may_stop_early = self.function.max_failures not in (None, 1)
+        return may_stop_early and not self.succeeded
 
     @contextlib.contextmanager
     def attempt(self, record: Record) -> Iterator[None]:

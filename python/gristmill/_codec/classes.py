@@ -7,6 +7,7 @@ A plan ships such classes, each with a token. Pickled values refer to their clas
 from __future__ import annotations
 
 import io
+import operator
 import pickle
 import sys
 from types import FunctionType
@@ -77,12 +78,23 @@ def class_of(token: str) -> type:
 class_of.__module__ = "gristmill._worker.classes"
 
 
+def subscription_of(cls: type) -> tuple[Any, ...] | None:
+    """For a generic model of pydantic with its parameters, as `Reply[int]`: how to pickle it."""
+    metadata = vars(cls).get("__pydantic_generic_metadata__")
+    if not metadata or metadata["origin"] is None:
+        return None
+    return operator.getitem, (metadata["origin"], metadata["args"])
+
+
 class Pickler(pickle.Pickler):
     def reducer_override(self, value: object) -> Any:
         if isinstance(value, type):
             token = token_of(value)
             if token:
                 return class_of, (token,)
+            subscription = subscription_of(value)
+            if subscription and not is_importable(value):
+                return subscription
         elif type(value) is FunctionType and collected_classes is not None:
             collected_classes.note(value)
         elif is_part_of_tensor(value):
@@ -110,7 +122,12 @@ def alone(tensor: Any) -> Any:
 def dumps(value: object) -> bytes:
     may_have_tokens = bool(tokens) or collected_classes is not None
     if not may_have_tokens and "torch" not in sys.modules:
-        return pickle.dumps(value, PROTOCOL)
+        # This is faster, but cannot pickle all classes.
+        try:
+            return pickle.dumps(value, PROTOCOL)
+        except pickle.PicklingError:
+            pass
+
     file = io.BytesIO()
     Pickler(file, PROTOCOL).dump(value)
     return file.getvalue()

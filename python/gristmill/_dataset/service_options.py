@@ -9,7 +9,7 @@ from typing import Any, Mapping
 
 from gristmill._calls.function import Function, RetryOn
 from gristmill._calls.rates import Rate
-from gristmill._calls.responses import HTTP_STATUSES
+from gristmill._calls.responses import HTTP_STATUSES, PAUSE
 from gristmill._client import argument_types
 from gristmill._plan.captures import is_async
 
@@ -17,8 +17,7 @@ NUMBER = r"\d+(?:_\d+)*(?:\.\d+)?"
 RATE = re.compile(rf"(?P<amount>{NUMBER}) */ *(?P<count>{NUMBER})? *(?P<unit>[a-z]+)")
 DAY = 86_400
 SECONDS = {"s": 1, "second": 1, "min": 60, "minute": 60, "h": 3600, "hour": 3600, "day": DAY}
-# The default of `max_pause` for a function with a rate, and its maximum, in seconds.
-PAUSE = 60.0
+# The maximum of `max_pause`, in seconds.
 MAX_PAUSE = 3600.0
 
 
@@ -83,7 +82,7 @@ def max_pause_of(options: Mapping[str, Any], has_rate: bool) -> float | None:
     argument_types.check_number("max_pause", seconds)
     if not 0 <= seconds <= MAX_PAUSE:
         raise ValueError(f"max_pause must be from 0 to {MAX_PAUSE:g} seconds, not {seconds}")
-    return seconds or None
+    return seconds
 
 
 def max_failures_of(options: Mapping[str, Any]) -> float | None:
@@ -92,8 +91,8 @@ def max_failures_of(options: Mapping[str, Any]) -> float | None:
         return None
 
     argument_types.check_number("max_failures", share)
-    if not 0 <= share < 1:
-        raise ValueError(f"max_failures is a share from 0 to below 1, such as 0.05, not {share}")
+    if not 0 <= share <= 1:
+        raise ValueError(f"max_failures is a share from 0 to 1, such as 0.05, not {share}")
     if options.get("on_error", "raise") == "raise":
         raise TypeError(
             "max_failures needs on_error='skip' or on_error='null'; "

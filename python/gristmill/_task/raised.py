@@ -25,6 +25,8 @@ MAX_MESSAGE = 2000
 # can be pickled.
 MAX_LEVELS = 3
 MAX_ITEMS = 100
+# Maximum depth of groups of exceptions within each other.
+MAX_GROUP_LEVELS = 8
 # The modules that call user functions. They keep the current record in a local variable named
 # `record`.
 CALLERS = ("gristmill._operators.", "gristmill._calls.attempts", "gristmill._calls.concurrent")
@@ -53,16 +55,25 @@ def rebuilt(
 rebuilt.__module__ = "gristmill._worker.raised"
 
 
-class Rebuilt:
-    """Pickles an exception without calling its `__init__`, whose parameters may differ from its
-    `args`.
-    """
+class Call:
+    """Is unpickled as the result of a call."""
 
-    def __init__(self, *parts: Any) -> None:
-        self.parts = parts
+    def __init__(self, function: Any, *arguments: Any) -> None:
+        self.function = function
+        self.arguments = arguments
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return rebuilt, self.parts
+        return self.function, self.arguments
+
+
+def group_base(error: BaseException) -> Any:
+    """`BaseExceptionGroup`, or its backport, if the error is a group. Otherwise None."""
+    bases = (cls for cls in type(error).__mro__ if cls.__name__ == "BaseExceptionGroup")
+    return next(bases, None)
+
+
+def members_of(error: Any) -> tuple[BaseException, ...]:
+    return tuple(error.exceptions) if group_base(error) else ()
 
 
 def packed(value: object) -> str | None:
@@ -77,12 +88,16 @@ def packed(value: object) -> str | None:
     return base64.b64encode(compressed).decode()
 
 
+def pickle_in(data: str) -> bytes:
+    compressed = base64.b64decode(data)
+    return zlib.decompress(compressed)
+
+
 def unpacked(data: str | None) -> Any:
     if not data:
         return data
     try:
-        compressed = base64.b64decode(data)
-        return pickle.loads(zlib.decompress(compressed))
+        return pickle.loads(pickle_in(data))
     except Exception:
         return None
 
@@ -126,41 +141,79 @@ def picklable(value: Any, levels: int = MAX_LEVELS) -> Any:
     return items if isinstance(value, list) else tuple(items)
 
 
-def forms(error: BaseException) -> Iterator[str | None]:
-    """Yields pickles of the exception that can be printed, the most faithful first."""
+def forms(error: BaseException, cls: type) -> Iterator[str | None]:
+    """Yields pickles of the exception as an instance of `cls` that can be printed, the most
+    faithful first.
+    """
     message = message_of(error) or ""
     expected = masked(message.encode(errors="replace"))
 
-    def has_message(data: str | None) -> bool:
+    def is_faithful(data: str | None) -> bool:
+        # A `__reduce__` may give a base class, as that of google-genai does.
         copy = unpacked(data)
-        if copy is None:
+        if type(copy) is not cls:
             return False
         text = message_of(copy)
         return text is not None and text.encode(errors="replace") == expected
 
     data = packed(error)
-    if has_message(data):
+    if is_faithful(data):
         yield data
 
+    # `rebuilt` does not call `__init__`, whose parameters may differ from the error's `args`.
     attributes = {name: picklable(value) for name, value in vars(error).items()}
     arguments = picklable(error.args)
-    data = packed(Rebuilt(type(error), arguments, attributes))
-    if has_message(data):
+    data = packed(Call(rebuilt, cls, arguments, attributes))
+    if is_faithful(data):
         yield data
 
     blank = {name: None for name in attributes if not name.startswith("__")}
     arguments = (truncated(message, MAX_MESSAGE),)
     for kept_attributes in (attributes, blank):
-        data = packed(Rebuilt(type(error), arguments, kept_attributes))
-        if message_of(unpacked(data)) is not None:
+        data = packed(Call(rebuilt, cls, arguments, kept_attributes))
+        copy = unpacked(data)
+        if copy is not None and message_of(copy) is not None:
             yield data
 
 
-def best_form(error: BaseException) -> str | None:
-    for form in forms(error):
-        if form:
-            return form
+def portable_class(error: BaseException) -> type | None:
+    """The class of an error, or else its nearest base that can be pickled and says something."""
+    for cls in type(error).__mro__:
+        if cls is not type(error) and cls in (Exception, BaseException):
+            break
+        if issubclass(cls, BaseException) and survives_pickling(cls):
+            return cls
     return None
+
+
+def packed_group(group: Any, cls: type, levels: int) -> str | None:
+    """A group in which each member has its best form. The last members are left out if they make
+    it too large.
+    """
+    members: list[Any] = []
+    for member in members_of(group)[:MAX_ITEMS]:
+        form = best_form(member, levels - 1)
+        if form:
+            members.append(Call(pickle.loads, pickle_in(form)))
+        else:
+            members.append(Exception(truncated(message_of(member) or "", MAX_MESSAGE)))
+
+    while members:
+        data = packed(Call(group_base(group).__new__, cls, group.message, members))
+        if data:
+            return data
+        members = members[: len(members) // 2]
+    return None
+
+
+def best_form(error: BaseException, levels: int = MAX_GROUP_LEVELS) -> str | None:
+    cls = portable_class(error)
+    if cls is None:
+        return None
+
+    if group_base(error):
+        return packed_group(error, cls, levels) if levels else None
+    return next(filter(None, forms(error, cls)), None)
 
 
 def described(error: BaseException, lines: list[str], current: object) -> str:
@@ -174,6 +227,7 @@ def described(error: BaseException, lines: list[str], current: object) -> str:
     return json.dumps(
         {
             "error": packed_error,
+            "class": [str(type(error).__module__), type(error).__name__],
             "record": packed(record),
             "record_text": text_of(record),
             "traceback": traceback_text[-MAX_TRACEBACK:],
