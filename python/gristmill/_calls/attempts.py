@@ -23,6 +23,7 @@ from typing import Callable, Iterator
 from gristmill._calls.awaiting import READY, awaited
 from gristmill._calls.copies import Held, restored, snapshot
 from gristmill._calls.function import FLAT, Function, halves
+from gristmill._calls.responses import PAUSE, retry_after
 from gristmill._calls.service import Gate
 from gristmill._calls.verdicts import Verdict
 from gristmill._codec.batches import formatted
@@ -67,10 +68,16 @@ def is_record_error(error: BaseException) -> bool:
     return type(error).__name__ == "CancelledError"
 
 
-def backoff(retry: int) -> float:
+def backoff(function: Function, retry: int, error: BaseException) -> float:
+    """The seconds that a call waits after this error."""
     delay = min(BACKOFF * 2.0**retry, MAX_BACKOFF)
     jitter = JITTER.uniform(0.5, 1)
-    return delay * jitter
+    if function.max_pause is not None:
+        # The gate keeps to the wait that the service has asked for.
+        return delay * jitter
+
+    asked = min(retry_after(error, time.time()), PAUSE)
+    return max(delay * jitter, asked)
 
 
 def timed_out(function: Function) -> TimeoutError:
@@ -283,7 +290,7 @@ class Attempts:
             if not self.function.is_retried(error):
                 break
 
-            time.sleep(backoff(retry))
+            time.sleep(backoff(self.function, retry, error))
             self.function.count_retry()
             counts_before = self.scope.counts.copy()
             try:

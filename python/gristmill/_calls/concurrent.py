@@ -428,10 +428,11 @@ class Concurrent:
                         lane.has_failed = True
                         raise
                     skip_reason = reason_of(error) if is_last else ""
+                    delay = backoff(function, retry, error)
 
                 if skip_reason:
                     break
-                await lane.pause(backoff(retry))
+                await lane.pause(delay)
                 function.count_retry()
 
             scope = Scope(item.file)
