@@ -13,6 +13,7 @@ from weakref import WeakKeyDictionary
 from gristmill._calls import row_results
 from gristmill._calls.rates import Rate
 from gristmill._calls.responses import status_of
+from gristmill._calls.retry_on import is_chosen
 from gristmill._codec.array_columns import results_with_arrays
 from gristmill._codec.batches import formatted
 from gristmill._codec.flat_results import items_of
@@ -76,7 +77,8 @@ class Function(NamedTuple):
     rate: Rate | None = None
     cost: UserFunction | None = None
     cost_rate: Rate | None = None
-    # Maximum seconds for which a `Retry-After` pauses calls. With None it is ignored.
+    # Maximum seconds for which a `Retry-After` pauses all calls. With None only the refused
+    # call waits.
     max_pause: float | None = None
     # The errors that are retried. None means all.
     retry_on: RetryOn | None = None
@@ -196,9 +198,7 @@ class Function(NamedTuple):
             return True
         if callable(self.retry_on):
             return bool(self.retry_on(error))
-
-        classes = tuple(kind for kind in self.retry_on if isinstance(kind, type))
-        return isinstance(error, classes) or status_of(error) in self.retry_on
+        return is_chosen(error, self.retry_on)
 
     def cost_of(self, record: Record) -> float:
         if self.cost is None or self.cost_rate is None:
