@@ -133,7 +133,8 @@ def test_a_random_function_with_state_gives_the_result_of_a_plain_loop(case: int
     chance = chance_for(f"state {case}")
     kind = chance.choice(list(WITH_STATE))
     use = chance.choice(list(USES))
-    where = chance.choice(["local", *PLACES])
+    places = [place for place in PLACES if (use, place) != ("async", "in_process")]
+    where = chance.choice(["local", *places])
     numbers = chance.sample(NUMBERS, chance.randint(60, len(NUMBERS)))
     on_dataset, in_loop = USES[use]
 
@@ -141,6 +142,28 @@ def test_a_random_function_with_state_gives_the_result_of_a_plain_loop(case: int
     with choose(where, request, **arguments):
         dataset = on_dataset(gm.from_list(numbers, parts=chance.randint(1, 5)), defined(WITH_STATE[kind]))
         assert dataset.collect() == in_loop(numbers, defined(WITH_STATE[kind])), (kind, use, where)
+
+
+def test_no_job_starts_again_from_state_that_it_has_changed_in_the_program() -> None:
+    numbers = gm.from_list(NUMBERS, parts=2)
+    with gm.in_process():
+        with pytest.raises(gm.TaskError, match=r"remembers counts.* add stateful=True"):
+            numbers.map(as_async(defined(WITH_STATE["counter"]))).collect()
+
+        declared = numbers.map(as_async(defined(WITH_STATE["counter"])), stateful=True)
+        assert declared.collect() == list(map(defined(WITH_STATE["counter"]), NUMBERS))
+
+
+def test_in_process_an_instance_starts_again() -> None:
+    class Count:
+        calls = 0
+
+        async def __call__(self, _: int) -> int:
+            self.calls += 1
+            return self.calls
+
+    with gm.in_process():
+        assert gm.from_list(range(9), parts=2).map(Count).collect() == list(range(1, 10))
 
 
 def test_found_state_is_named_once(capsys: pytest.CaptureFixture[str]) -> None:

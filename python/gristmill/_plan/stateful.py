@@ -10,12 +10,14 @@ import sys
 from dataclasses import replace
 from typing import Any, Iterable
 
-from gristmill._client.errors import TaskError
+from gristmill._client.errors import JobError, TaskError
 from gristmill._plan import nodes
 from gristmill._plan.captures import FunctionCapture, References
 from gristmill._plan.nodes import Node, captures_of, nodes_of
 from gristmill._plan.planner import Planner
 from gristmill._script import generators
+from gristmill._script.failures import KeepsState
+from gristmill._script.memory import Memory
 from gristmill._script.values import IMMUTABLE
 
 # The operations whose function gets each record once, before any shuffle.
@@ -81,6 +83,39 @@ def shares_variable(capture: FunctionCapture, other: FunctionCapture, name: str)
 def refusal(capture: FunctionCapture, state: str, obstacle: str) -> TaskError:
     message = f"{capture.name} remembers {state} from one call to the next, but {obstacle}"
     return TaskError(message, code=3)
+
+
+class ProgramState:
+    """With `in_process`, functions change the program's own values, which no job can take back."""
+
+    def __init__(self, last: Node, own_capture: FunctionCapture | None) -> None:
+        captures = [capture for node in nodes_of(last) for capture in captures_of(node.operation)]
+        if own_capture:
+            captures.append(own_capture)
+
+        self.memories = {
+            capture: Memory(capture.function)
+            for capture in captures
+            if capture.is_stateful is not False
+        }
+
+    def refuse_rerun(self, error: JobError) -> None:
+        """Raises if a job that starts again after `error` would repeat a change."""
+        for capture, memory in self.memories.items():
+            path = memory.find_change(is_final=True)
+            if not path:
+                continue
+
+            if error._caused_by == KeepsState.caused_by:
+                obstacle = f"its calls run at the same time; add stateful=True, or {IF_HARMLESS}"
+                raise refusal(capture, path.text, obstacle) from None
+
+            reason = (
+                f"with in_process the job cannot start again, because {capture.name} has changed "
+                f"{path.text}; use gm.local(), or {IF_HARMLESS}"
+            )
+            error.args = (f"{error}\n{reason}",)
+            raise error
 
 
 def declare_found_state(
