@@ -88,7 +88,7 @@ const PYTHON_MODULES: [(&str, &str); 10] = [
     ("plan", "join sort route native"),
     ("output", "rows views fold packer gathered census pruner outlet"),
     ("input", "columns rows views router text probe csv json small_groups dataset groups join description feeder"),
-    ("install", "warm wheels environment bytecode installation pack compiled"),
+    ("install", "warm wheels withheld environment bytecode installation pack compiled"),
     ("interpreter", "package attached reports flags pool kept file"),
     ("saved", "log shelf pack tidy search ledger library loans tests"),
     ("calls", "released journal replies helpers piece actors at_actors"),

@@ -118,7 +118,7 @@ fn job_with(file: Arc<File>, mut rows: Rows, pass: Option<Pass>, table: Option<B
 
     let mut job = crate::packed_job(Box::new(functions), reduces);
     job.splits_by_key = flags.split_by_key;
-    job.notes = file.installation.notes.clone();
+    job.notes = file.installation.notes();
     if let Some(pass) = &pass {
         steps::set_up(&mut job, pass);
     }

@@ -85,10 +85,9 @@ impl Functions {
         let reads_files = pass.as_ref().is_none_or(|pass| pass.reads.is_empty());
         let limit = match file.flags.plan.as_ref().zip(pass.as_ref()) {
             Some((plan, pass)) => plan.limit(pass),
-            None if reads_files => file.flags.limit.map(|max_records| (max_records, Stage::Map)),
+            None if reads_files => file.flags.limit.map(|max_records| Limit::new(max_records, Stage::Map)),
             None => None,
         };
-        let limit = limit.map(|(max_records, stage)| Limit::new(max_records, stage));
         let actors = Actors::new(&file, &function_name(pass.as_ref(), Stage::Map));
         let last_stage = pass.as_ref().and_then(plan::last_stage);
         let delivery = file.flags.deliver.as_ref().zip(last_stage);
@@ -152,7 +151,7 @@ impl Functions {
         self.limit.as_ref().is_some_and(|limit| limit.stage == stage) || self.delivery(stage).is_some()
     }
 
-    fn limited(&self, attempt: &Attempt<'_>) -> Option<Limited<'_>> {
+    fn limited<'r>(&'r self, attempt: &Attempt<'r>) -> Option<Limited<'r>> {
         let limited = self.limit.as_ref()?.of(attempt)?;
         let finds_columns = matches!(self.route(attempt.stage).end, End::Columns(_));
         Some(if finds_columns { limited.all_or_nothing() } else { limited })
@@ -222,6 +221,12 @@ impl Functions {
 impl Runner for Functions {
     fn prepare(&self, folder: &Path, context: &Context<'_>) -> Result<(), Error> {
         let name = &self.file.installation.name;
+        if let (Some(variable), None) = (self.file.installation.withheld.first(), &self.file.flags.plan) {
+            return Err(Error::Usage(format!(
+                "{name} would run without {variable}, which is set here; pass it with --env, or unset it"
+            )));
+        }
+
         let defined = self.file.load(folder, context)?;
         self.file.import_ahead();
         self.actors.set_threads(context.exec.threads());
@@ -344,6 +349,10 @@ impl Runner for Functions {
         let output = (self.rows.writes, self.pairs, format!("{settings:?}"));
         let description = serde_json::json!([code, place, input, output]).to_string();
         Some(Digest::of(description.as_bytes()))
+    }
+
+    fn retries(&self, reason: &str) -> bool {
+        journal::is_retried(self.file.flags.plan.as_ref(), reason)
     }
 
     fn reuses(&self, attempt: &Attempt<'_>, counters: &mut Counters) -> bool {

@@ -112,7 +112,7 @@ pub fn entry(policy: Option<Policy>) -> Entry {
         // The notes warn about environment variables that the job does not get. Suppress them if mrjob's own --cmdenv
         // is used, since it may pass those variables.
         let has_cmdenv = flags.arguments.iter().any(|word| word.starts_with("--cmdenv"));
-        let notes = if has_cmdenv { Vec::new() } else { installation.notes.clone() };
+        let notes = if has_cmdenv { Vec::new() } else { installation.notes() };
         let runner = Box::new(LazyMrjob { flags, installation, loaded: OnceLock::new() });
         let mut job = crate::packed_job(runner, Reduces::Code);
         job.notes = notes;

@@ -81,7 +81,7 @@ fn modules_are_found_in_pythonpath() {
 }
 
 #[test]
-fn variables_are_passed_or_missed_in_a_note() {
+fn variables_are_passed_or_their_absence_is_refused() {
     let f = Folder::new();
     let read = |name: &str| format!("import os\nreturn os.getenv('{name}', 'none')");
     all_print(both(&f, &read("MKL_NUM_THREADS"), ("MKL_NUM_THREADS", "3"), ""), "3");
@@ -89,7 +89,8 @@ fn variables_are_passed_or_missed_in_a_note() {
     assert!(!given[0].err.contains("GRAIN"), "{}", given[0].err);
     all_print(given, "oats");
     let [function, _] = both(&f, &read("GRAIN"), ("GRAIN", "rye"), "");
-    assert!(function.out == "none\n" && function.err.contains("add --cmdenv GRAIN="), "{function:?}");
+    assert!(function.out.is_empty() && function.err.contains("would run without GRAIN"), "{function:?}");
+    all_print(both(&f, &read("GRAIN"), NOTHING, ""), "none");
     let [function, _] = both(&f, &read("OMP_NUM_THREADS"), NOTHING, "");
     assert_eq!(function.out.trim_end(), std::env::var("OMP_NUM_THREADS").unwrap_or("1".into()));
 }

@@ -13,6 +13,7 @@ use gristmill_engine::registry::Files;
 use gristmill_engine::runner::{AttemptError, Failed};
 
 use super::environment::{self, PACKED, Python, Request, Source};
+use super::withheld::withheld_from;
 use super::{bytecode, wheels};
 use crate::process::folder::{self, Shipped, TMP};
 use crate::process::session::Process;
@@ -90,29 +91,6 @@ impl ScriptFlags {
         }
     }
 
-    /// Returns a note for each environment variable that is set here and that the job's file seems to read, but that is
-    /// not passed to the job.
-    fn notes(&self, variables: &[(String, String)]) -> Vec<String> {
-        let text = std::fs::read_to_string(&self.script).unwrap_or_default();
-        let lines: Vec<&str> =
-            text.lines().filter(|line| line.contains("environ") || line.contains("getenv")).collect();
-        let passed = environment(Path::new(""), variables);
-
-        let mut notes = Vec::new();
-        for (name, _) in std::env::vars_os() {
-            let Ok(name) = name.into_string() else { continue };
-            let is_read = lines.iter().any(|line| line.split(['"', '\'']).any(|quoted| quoted == name));
-            let is_passed = passed.iter().any(|(other, _)| *other == *name);
-            if is_read && !is_passed {
-                let script = self.name();
-                notes.push(format!(
-                    "{script} does not get {name} from your environment; add --cmdenv {name}=\"${name}\""
-                ));
-            }
-        }
-        notes
-    }
-
     /// The paths of all files and folders that tasks need.
     pub(crate) fn paths(&self) -> Result<Vec<String>, String> {
         let shipped = self.shipped()?;
@@ -141,8 +119,8 @@ pub(crate) struct Installation {
     source: Source,
     /// Variables that replace the inherited ones.
     pub(crate) variables: Vec<(String, String)>,
-    /// Notes for the user.
-    pub(crate) notes: Vec<String>,
+    /// The variables of this process that the job's file reads, but does not get.
+    pub(crate) withheld: Vec<String>,
 }
 
 impl Installation {
@@ -196,7 +174,12 @@ impl Installation {
             variables.push((name.into(), value));
         }
         variables.extend(process::variables(&flags.cmdenv)?);
-        let notes = if let Files::Here = files { flags.notes(&variables) } else { Vec::new() };
+
+        let mut withheld = Vec::new();
+        if let Files::Here = files {
+            let code = std::fs::read_to_string(&flags.script).unwrap_or_default();
+            withheld = withheld_from(&code, &environment(Path::new(""), &variables));
+        }
 
         Ok(Self {
             name: flags.name(),
@@ -208,8 +191,16 @@ impl Installation {
             python,
             source,
             variables,
-            notes,
+            withheld,
         })
+    }
+
+    /// Says how to pass each withheld variable.
+    pub(crate) fn notes(&self) -> Vec<String> {
+        let script = &self.name;
+        let note =
+            |name| format!("{script} does not get {name} from your environment; add --cmdenv {name}=\"${name}\"");
+        self.withheld.iter().map(note).collect()
     }
 
     /// Moves all shipped files except the user's modules to `job_files`, so that the interpreters can be shared with
