@@ -190,11 +190,10 @@ def field(value: Any) -> str:
     try:
         text = dumped(value)
     except (TypeError, ValueError) as error:
-        note(
-            f"writes Python's repr instead of JSON, which cannot hold a value ({error}); "
-            "convert that value"
-        )
-        return repr(value)
+        raise UserError(
+            f"cannot write a {type(value).__name__} as JSON ({error}); convert what it holds, or "
+            "write its repr()"
+        ) from None
 
     if text.isascii():
         return text

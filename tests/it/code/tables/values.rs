@@ -54,6 +54,7 @@ fn ambiguous_results_are_refused() {
         }
     }
     mapped("return ('a', 1), ('b', 2)", "").refused("`yield key, value`");
+    mapped("yield 'k', [Exception()]", "").refused("cannot write a list as JSON");
     assert_eq!(mapped("return ('a', 1, 2), (3, 4)", "").silent(), "[\"a\", 1, 2]\t[3, 4]\n");
     assert_eq!(mapped("yield 'k', 1", "def combine(key, values): return list(values)").silent(), "k\t1\n");
     mapped("yield 'k', [1]", "def combine(key, values): return sum(values, [])").silent();
