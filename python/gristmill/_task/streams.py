@@ -12,6 +12,7 @@ from collections import deque
 from typing import Callable, Union
 
 from gristmill._script import user_warnings
+from gristmill._task import figures
 from gristmill._task.frames import HEAD, Down, Up
 
 Bytes = Union[bytes, bytearray, memoryview]
@@ -206,7 +207,8 @@ class Streams:
                 if not progress:
                     continue
 
-                counters, payload = progress()
+                own_counters, payload = progress()
+                counters = (own_counters, figures.retry_count)
                 if counters != last_counters:
                     last_counters = counters
                     self.write(Up.HEARTBEAT, payload)
