@@ -37,7 +37,7 @@ translated = rows.with_column(
     rate=sys.argv[4] if len(sys.argv) > 4 else "100/5s",
     timeout=30,
     retries=5,
-    retry_on=[429, *range(500, 600), TimeoutError, aiohttp.ClientConnectionError],
+    retry_on=[429, *range(500, 600), TimeoutError, ConnectionError],
     on_error="null",
     max_failures=0.05,
 )

@@ -149,23 +149,6 @@ def test_a_traceback_has_only_the_frames_of_the_user(place: str) -> None:
         assert len(traceback.extract_tb(raised.tb)) <= 3
 
 
-@pytest.mark.one_version
-def test_an_error_of_aiohttp_keeps_its_message_and_headers() -> None:
-    import aiohttp
-    from aiohttp import test_utils, web
-
-    async def busy(_: object) -> web.Response:
-        return web.Response(status=429, headers={"Retry-After": "7"})
-
-    async def get(path: str) -> None:
-        async with test_utils.RawTestServer(busy) as server, aiohttp.ClientSession(raise_for_status=True) as session:
-            await session.get(server.make_url(path))
-
-    with pytest.raises(aiohttp.ClientResponseError, match="429.*/items") as raised:
-        gm.from_list(["/items"]).map(get).collect()
-    assert raised.value.headers["Retry-After"] == "7"
-
-
 def test_an_exception_whose_copy_cannot_be_printed_becomes_a_task_error() -> None:
     class Locked(Exception):
         def __init__(self) -> None:

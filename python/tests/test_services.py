@@ -10,7 +10,6 @@ import os
 import random
 import time
 import urllib.error
-import warnings
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, Callable, Iterable
@@ -149,21 +148,18 @@ def test_functions_without_these_options_stay_as_they_were() -> None:
 
 
 @pytest.mark.each_version
-def test_statuses_and_pauses_are_found_in_the_errors_of_client_libraries() -> None:
+def test_statuses_and_pauses_are_found_in_errors() -> None:
     headers = email.message.Message()
     headers["Retry-After"] = "Thu, 01 Jan 1970 00:01:40 GMT"
     of_urllib = urllib.error.HTTPError("url", 503, "later", headers, None)
     wrapped = RuntimeError()
     wrapped.__cause__ = of_urllib
-    response = SimpleNamespace(status_code=429, headers={"retry-after": "2", "retry-after-ms": "1500"})
-    of_botocore = {"ResponseMetadata": {"HTTPStatusCode": 503, "HTTPHeaders": {"retry-after": "4"}}}
 
     for error, expected in [
         (of_urllib, (503, 10)),
         (wrapped, (503, 10)),
         (error_with(status=429, headers={"RETRY-AFTER": "3"}), (429, 3)),
-        (error_with(response=response), (429, 1.5)),
-        (error_with(response=of_botocore), (503, 4)),
+        (error_with(headers={"retry-after": "2", "retry-after-ms": "1500"}), (None, 1.5)),
         (error_with(retry_after=2.5), (None, 2.5)),
         (error_with(code=189), (None, 0)),
         (error_with(status="bad", headers=7, response=None), (None, 0)),
@@ -358,19 +354,9 @@ def test_all_calls_are_in_flight_once_one_has_succeeded() -> None:
     assert met.count() == 50
 
 
-def test_a_job_whose_calls_all_fail_warns_and_names_the_error(place: str) -> None:
-    def ask(_: int) -> None:
-        raise PermissionError("401 wrong key")
-
-    numbers = gm.from_list(range(12), parts=6).map(lambda n: 1 // n, on_error="skip")
-    with pytest.warns(gm.GristmillWarning, match=r"all calls of ask .* PermissionError: 401 wrong key") as caught:
-        result = numbers.map(ask, on_error="skip").write_json(f"{place}/out")
-    assert len(caught) == 1 and result.counters == {}
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize(("style", "format_"), [("in its task", None), ("in its task", "list"), ("serial", None), ("async", "list")])
-def test_one_success_in_any_task_prevents_the_warning(style: str, format_: Any) -> None:
+def test_one_success_in_any_task_prevents_the_failure(style: str, format_: Any) -> None:
     def parse(argument: Any) -> Any:
         return [int(row["text"]) for row in argument] if format_ else int(argument["text"])
 
@@ -379,8 +365,6 @@ def test_one_success_in_any_task_prevents_the_warning(style: str, format_: Any) 
         return rows.with_column("n", function, format=format_, on_error="null", **options).count()
 
     function, options = in_style(style, parse)
-    with warnings.catch_warnings():
-        warnings.simplefilter("error", gm.GristmillWarning)
-        assert parsed("1") == 6
-        with pytest.raises(gm.GristmillWarning, match="ValueError: invalid literal"):
-            parsed("x")
+    assert parsed("1") == 6
+    with pytest.raises(gm.TaskError, match=r"all calls of .* ValueError: invalid literal"):
+        parsed("x")

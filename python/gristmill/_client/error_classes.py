@@ -9,6 +9,8 @@ import contextlib
 import gc
 import sys
 
+from gristmill._task.raised import rebuilt
+
 
 def create_classes_of_botocore() -> None:
     """A client creates its classes on first use, often in the `except` clause that follows."""
@@ -21,24 +23,26 @@ def create_classes_of_botocore() -> None:
             value.exceptions  # noqa: B018
 
 
-def restore_class(error: BaseException, module: str, name: str) -> None:
-    """Makes an error an instance of each subclass of its class that has this name.
+def class_named(base: type, module: str, name: str) -> type:
+    """A class that counts as each subclass of `base` with this name.
 
-    botocore has one for each session and service. If there is none, the error only gets the name.
+    botocore has one for each session and service. If there is none, the class is a new one.
     """
-    base = type(error)
-    if base.__name__ == name:
-        return
+    if module.startswith("botocore."):
+        create_classes_of_botocore()
 
-    # A class may refuse subclasses or this assignment. The error then keeps the base class.
-    with contextlib.suppress(Exception):
-        if module.startswith("botocore."):
-            create_classes_of_botocore()
+    subclasses: list[type] = base.__subclasses__()
+    namesakes = [cls for cls in subclasses if (cls.__module__, cls.__name__) == (module, name)]
+    if len(namesakes) == 1:
+        return namesakes[0]
+    return type(name, tuple(namesakes) or (base,), {"__module__": module})
 
-        subclasses = base.__subclasses__()
-        namesakes = [cls for cls in subclasses if (cls.__module__, cls.__name__) == (module, name)]
-        if len(namesakes) == 1:
-            error.__class__ = namesakes[0]
-        else:
-            bases = tuple(namesakes) or (base,)
-            error.__class__ = type(name, bases, {"__module__": module})
+
+def with_class(error: Exception, module: str, name: str) -> BaseException:
+    """An error as an instance of the class with which it was raised."""
+    if type(error).__name__ != name:
+        # A class may refuse subclasses. The error then keeps the base class.
+        with contextlib.suppress(Exception):
+            cls = class_named(type(error), module, name)
+            return rebuilt(cls, error.args, vars(error))
+    return error

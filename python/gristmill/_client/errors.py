@@ -9,7 +9,7 @@ import re
 from typing import Any, Iterator, Mapping
 
 from gristmill._client.advice import advice_in, invalid_option, worded
-from gristmill._client.error_classes import restore_class
+from gristmill._client.error_classes import with_class
 from gristmill._script.values import shown
 from gristmill._task import raised
 
@@ -236,7 +236,7 @@ def failure(report: Mapping[str, Any]) -> BaseException:
     if not isinstance(error, Exception) or isinstance(error, SILENT):
         error = job_error
     elif "class" in exception:
-        restore_class(error, *exception["class"])
+        error = with_class(error, *exception["class"])
 
     traceback = FRAME.sub(with_source, exception["traceback"])
     where = report.get("where", message)

@@ -71,10 +71,14 @@ def is_record(value: object) -> bool:
 
 def dumped(model: Any) -> Any:
     """What a model of pydantic gives as its Python value, usually a dictionary."""
-    if hasattr(type(model), "model_dump"):
+    cls = type(model)
+    if hasattr(cls, "__pydantic_fields_set__") and cls.__module__.startswith("openai."):
+        # These models do not declare the type of a parsed answer, so pydantic would warn of each.
+        return model.model_dump(warnings=False)
+    if hasattr(cls, "model_dump"):
         return model.model_dump()
     fields = model.dict()
-    return fields["__root__"] if is_root_model(type(model)) else fields
+    return fields["__root__"] if is_root_model(cls) else fields
 
 
 def is_pydantic_text(value: object) -> bool:

@@ -13,15 +13,15 @@ from gristmill._script.references import attributes_of, is_user_class
 WITHOUT_STATE = frozenset(
     """asyncio concurrent contextvars decimal gristmill http io logging multiprocessing os pathlib
     re socket sqlite3 ssl subprocess tempfile thread threading typing urllib weakref zoneinfo
-    aiohttp anthropic azure boto3 botocore duckdb fsspec google grpc httpcore httpx litellm openai
-    psycopg psycopg2 pymongo redis requests sqlalchemy urllib3
+    aiohttp anthropic azure boto3 botocore duckdb fsspec google grpc httpcore httpcore2 httpx httpx2
+    litellm openai psycopg psycopg2 pymongo redis requests sqlalchemy urllib3
     PIL cachetools dateutil diskcache jinja2 joblib loguru pyarrow pydantic_core pytz regex rich
     tenacity tqdm
     catboost jax jaxlib keras lightgbm nltk onnxruntime sentence_transformers sentencepiece spacy
     tensorflow tiktoken tokenizers torch transformers vllm xgboost""".split()
 )
 # An object of any other library is a client if it holds an object of one of these packages.
-CONNECTIONS = frozenset("aiohttp asyncio grpc httpx requests socket ssl urllib3".split())
+CONNECTIONS = frozenset("aiohttp asyncio grpc httpx httpx2 requests socket ssl urllib3".split())
 CONNECTION_DEPTH = 3
 # The packages of the values that records consist of.
 DATA = frozenset(

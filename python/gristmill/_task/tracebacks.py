@@ -53,6 +53,10 @@ def unwrapped(error: BaseException) -> BaseException:
 def reason_of(error: BaseException) -> str:
     """Describes an exception in one line, with its location in the user's code."""
     error = unwrapped(error)
+    # The text of a group says nothing about what has failed.
+    while members := raised.members_of(error):
+        error = members[0]
+
     formatted = traceback.format_exception_only(type(error), error)
     text = masked(formatted[0])
     lines = text.strip().splitlines()
