@@ -10,7 +10,7 @@ import sys
 import types
 from typing import Any
 
-from gristmill._checkpoint import fingerprints, source_files
+from gristmill._checkpoint import fingerprints, library_state, source_files
 from gristmill._checkpoint.records import RecordCode
 from gristmill._script.bytecode import names_in, operands
 from gristmill._script.modules import is_installed
@@ -22,17 +22,12 @@ REFLECTING_BUILTINS = {"eval", "exec", "globals", "modules"}
 ATTRIBUTE_ACCESS = {"vars", "__dict__"}
 # A file that calls one of these is a script with jobs of its own.
 PLACES = {"local", "connect", "in_process"}
-# Pydantic derives these attributes of a class from its others. They contain memory addresses.
-DERIVED = {
-    *("__pydantic_core_schema__", "__pydantic_validator__", "__pydantic_serializer__"),
-    *("__pydantic_parent_namespace__", "__pydantic_setattr_handlers__", "__signature__"),
-}
 # Methods that do not run on a record that exists already.
 CONSTRUCTORS = {"__init__", "__post_init__", "__new__", "__annotate__", "__annotate_func__"}
 
 
 class CallWalk(fingerprints.Walk):
-    ignored_attributes = fingerprints.IGNORED | DERIVED
+    ignored_attributes = fingerprints.IGNORED | library_state.DERIVED
 
     def globals_read(self, function: types.FunctionType) -> list[str]:
         return [name for kind, name, _, _ in references_of(function) if kind is Kind.GLOBAL]
@@ -104,7 +99,7 @@ class CallWalk(fingerprints.Walk):
 
 
 def is_of_library(cls: type) -> bool:
-    package = fingerprints.top_level_name(cls.__module__)
+    package = fingerprints.top_level_name(str(cls.__module__))
     return is_installed(cls.__module__) and package not in fingerprints.TRANSPARENT
 
 

@@ -24,14 +24,14 @@ import types
 from itertools import islice
 from typing import Any, Callable, Iterable, Mapping, NamedTuple, Sequence
 
-from gristmill._checkpoint import late_files, named_files, source_files
+from gristmill._checkpoint import library_state, source_files
 from gristmill._script import generators, off_path, settings
 from gristmill._script.bytecode import cells_of, is_imported, names_in, operands
 from gristmill._script.context import params
 from gristmill._script.modules import is_installed, is_user_file
 
 # Modules that add no dependencies. Their functions depend only on their arguments, on `settings`,
-# and on the clock and files, which checkpoints never track.
+# on the clock, which checkpoints never track, and on files, which `observer` sees.
 TRANSPARENT = set(
     """abc array base64 binascii bisect builtins bz2 calendar cmath codecs collections contextlib
     copy copyreg csv dataclasses datetime decimal difflib enum fractions functools future__
@@ -110,6 +110,11 @@ def is_our_code(value: Any) -> bool:
     return str(value.__module__).startswith("gristmill._")
 
 
+def is_made_up(docstring: str, name: str) -> bool:
+    is_signature = docstring.startswith(f"{name}(") and docstring.endswith(")")
+    return is_signature or docstring == "An enumeration."
+
+
 def top_level_name(module_name: str) -> str:
     return module_name.partition(".")[0]
 
@@ -150,15 +155,10 @@ class Walk:
         self.is_opaque = False
         self.reflects = False
 
-        # For `late_files`: the user's source files and data files that were reached, strings that
-        # may be paths, and the modules that are imported only when the code runs.
+        # The user's source files that were reached.
         self.source_paths: set[str] = set()
-        self.data_files: set[str] = set()
-        self.path_strings: set[str] = set()
-        self.late_imports: set[str] = set()
-        # Those of `late_imports` that a function imports itself, and that `sys.path` lacks.
-        self.missing_imports: set[str] = set()
-        self.uses_search_path = False
+        # The docstrings that no part covers, by the name of their class or function.
+        self.docstrings: dict[str, list[object]] = {}
 
         # Whether the walk found functions or classes that a later step may call: a record can hold
         # a function, or be an instance of a class.
@@ -254,10 +254,12 @@ class Walk:
             self.depend("the parameters", dict(params))
             self.depend("the installed packages", self.main.installed())
             self.add_importable_files(words)
-            self.add_late_modules(words)
-            for path in late_files.data_read(self.data_files, self.names, self.strings):
-                self.depend(f"the file {self.name_of_file(path)}", named_files.digest_of(path))
             self.run()
+
+    def docstrings_read(self) -> dict[str, list[object]]:
+        """The docstrings that a library or reflection may turn into a prompt or a schema."""
+        may_read = self.is_opaque or self.reflects or "__doc__" in self.strings
+        return self.docstrings if may_read else {}
 
     def may_look_up(self, name: str, value: Any, words: set[str]) -> bool:
         """Whether a library or reflection may read this global of the main module."""
@@ -271,38 +273,6 @@ class Walk:
         if not self.main.path:
             return False
         return os.path.realpath(path) == os.path.realpath(self.main.path)
-
-    def name_of_file(self, path: str) -> str:
-        name = os.path.relpath(path)
-        for folder in self.main.temporary:
-            name = name.replace(folder, "")
-        return name
-
-    def add_late_modules(self, words: set[str]) -> None:
-        """Adds the code that the function loads from folders of its own choice."""
-        loads_files = not late_files.LOADERS.isdisjoint(self.names)
-        if not self.uses_search_path and not loads_files:
-            return
-
-        variables = [text for name, text in os.environ.items() if name in words]
-        strings = {*self.strings, *self.path_strings, *variables}
-        search = late_files.Search([*self.source_paths, self.main.path or os.curdir], strings)
-
-        files = set(search.named_files((".py", *late_files.ARCHIVES)))
-        if loads_files or self.reflects:
-            files.update(search.modules_in_named_folders())
-        for name in filter(None, self.late_imports):
-            files.update(search.files_of_module(name))
-
-        if self.uses_search_path and self.missing_imports and not files:
-            name = f"the module {min(self.missing_imports)}, whose folder is unknown"
-            self.depend(name, os.urandom(16))
-
-        importable = islice(source_files.importable(words), source_files.MAX_FILES)
-        files -= {path for _, path in importable}
-        for path in sorted(files - self.source_paths):
-            if not self.is_main(path):
-                self.add_source(self.name_of_file(path), path, is_loaded=False)
 
     def add_importable_files(self, words: set[str], only_classes: bool = False) -> None:
         """Adds the user's files that a dynamic import could load, or those that define classes."""
@@ -385,10 +355,9 @@ class Walk:
 
     def add_object(self, value: Any) -> None:
         if type(value) is list:
-            self.uses_search_path |= value is sys.path
             self.add("list", tuple(value))
         elif type(value) in (dict, types.MappingProxyType):
-            self.add("dict", tuple(value.items()))
+            self.add("dict", library_state.items_of(value))
         elif is_our_code(value):
             self.add_our_code(value)
         elif isinstance(value, types.FunctionType):
@@ -451,7 +420,9 @@ class Walk:
             if name not in self.ignored_attributes
         ]
         namespace = getattr(module, "__dict__", {})
-        if is_imported(namespace):
+        if not is_imported(namespace):
+            self.add_docstring(cls)
+        else:
             self.add_module(cls.__module__)
             # Skip dunder attributes other than functions. Libraries generate them, and they may
             # contain memory addresses, which differ between runs.
@@ -462,7 +433,17 @@ class Walk:
             ]
         self.add(type(cls), cls.__bases__, tuple(attributes))
 
+    def add_docstring(self, owner: type | types.FunctionType) -> None:
+        docstring = vars(owner).get("__doc__") if isinstance(owner, type) else owner.__doc__
+        # Dataclasses and named tuples make one up from their fields, with the `repr` of defaults.
+        is_written = type(docstring) is str and not is_made_up(docstring, owner.__name__)
+        self.docstrings.setdefault(owner.__qualname__, []).append(docstring if is_written else None)
+
     def add_instance(self, value: Any) -> None:
+        if library_state.is_plain_set(value):
+            self.add(type(value), frozenset(value), getattr(value, "__dict__", None))
+            return
+
         try:
             reduce = copyreg.dispatch_table.get(type(value))
             parts: Any = reduce(value) if reduce else value.__reduce_ex__(4)
@@ -529,6 +510,8 @@ class Walk:
                 return
         else:
             self.add(annotations)
+            if function.__doc__ and function.__doc__ not in code.co_consts:
+                self.add_docstring(function)
 
         self.add_names(names_in(code))
         if self.has_reflection(code):
@@ -536,14 +519,10 @@ class Walk:
         for name in self.globals_read(function):
             self.add_global(namespace, name)
 
-        self.uses_search_path |= late_files.uses_search_path(code)
         for name in operands(code, "IMPORT_NAME"):
             # The name is empty in `from . import module`.
             if name:
                 self.add_module(name)
-                self.late_imports.add(top_level_name(name))
-                if not spec_of(top_level_name(name)):
-                    self.missing_imports.add(name)
 
     def has_reflection(self, code: types.CodeType) -> bool:
         return not REFLECTION.isdisjoint(names_in(code))
@@ -605,8 +584,6 @@ class Walk:
                 if file.endswith(source_files.CODE):
                     relative = os.path.relpath(file, os.path.dirname(path))
                     self.add_source(relative, file, is_loaded=top in sys.modules)
-                elif file.endswith(late_files.DATA) and os.path.isfile(file):
-                    self.data_files.add(file)
 
     def add_source(self, name: str, path: str, is_loaded: bool) -> None:
         source = source_files.source_of(path)
@@ -625,20 +602,19 @@ class Walk:
             if has_reflection:
                 self.reflects = True
 
-            self.uses_search_path |= source.uses_search_path
-            self.path_strings |= source.paths
-            self.late_imports.update(map(top_level_name, source.imports))
-
-            # The module is not loaded, so its variables cannot be inspected. Instead, depend on any
-            # files that it may read on import.
-            folder = os.path.dirname(path)
-            for text in sorted(source.paths):
-                for file in (text, os.path.join(folder, text)):
-                    if os.path.isfile(file):
-                        self.depend(f"the file {text}", source_files.source_of(file).digest)
-
         for imported in sorted(source.imports):
             self.add_module(imported)
+
+
+class TaskWalk(Walk):
+    ignored_attributes = IGNORED | library_state.DERIVED
+
+    def widen(self, namespace: Mapping[str, Any]) -> None:
+        super().widen(namespace)
+        for name, docstrings in self.docstrings_read().items():
+            if any(docstrings):
+                self.depend(f"the docstring of {name}", sorted(map(str, docstrings)))
+        self.run()
 
 
 class Function(NamedTuple):
@@ -651,6 +627,8 @@ class Function(NamedTuple):
     sources: Sequence[str] = ()
     # Whether its input records may be instances of classes that the job's code never mentions.
     is_opaque: bool = False
+    # Whether its fingerprint only serves to find the calls that earlier releases have saved.
+    is_released: bool = False
 
 
 def of_values(*values: object, pickled: Callable[[Any], bytes] = lambda _: b"") -> str:
@@ -683,7 +661,8 @@ def of_functions(
     All functions depend on the `common` values.
     """
     common = {**surroundings(), **common}
-    walks = {key: Walk(main) for key in (*functions, COMMON)}
+    released = {key for key, function in functions.items() if function.is_released}
+    walks = {key: (Walk if key in released else TaskWalk)(main) for key in (*functions, COMMON)}
     reached_globals: dict[str, Any] = {}
     for key, walk in walks.items():
         if key == COMMON:
@@ -721,7 +700,9 @@ def of_functions(
     for key in functions:
         combined = digests[COMMON] + digests[key]
         fingerprints[key] = source_files.digest(combined.encode())
-    return {"fingerprints": fingerprints, "dependencies": dependencies_of(walks.values())}
+
+    dependencies = dependencies_of(walk for key, walk in walks.items() if key not in released)
+    return {"fingerprints": fingerprints, "dependencies": dependencies}
 
 
 def dependencies_of(walks: Iterable[Walk]) -> dict[str, str]:

@@ -60,11 +60,7 @@ class Source(NamedTuple):
     names: frozenset[str] = frozenset()
     words: frozenset[str] = frozenset()
     imports: frozenset[str] = frozenset()
-    # String literals that may name files which the module reads on import.
-    paths: frozenset[str] = frozenset()
     has_classes: bool = False
-    # Whether it has `sys.path` or `addsitedir`.
-    uses_search_path: bool = False
 
 
 def source_of(path: str) -> Source:
@@ -109,28 +105,8 @@ def parsed(text: bytes) -> Source:
         names=frozenset(names),
         words=frozenset(WORD.findall(strings)),
         imports=frozenset(imports),
-        paths=paths_in(tree),
         has_classes=any(isinstance(node, ast.ClassDef) for node in nodes),
-        uses_search_path="addsitedir" in names or any(map(is_search_path, nodes)),
     )
-
-
-def is_search_path(node: ast.AST) -> bool:
-    if not isinstance(node, ast.Attribute) or node.attr != "path":
-        return False
-    return isinstance(node.value, ast.Name) and node.value.id == "sys"
-
-
-def paths_in(tree: ast.Module) -> frozenset[str]:
-    """The strings outside of a module's functions, if that code makes any call."""
-    nodes: list[ast.AST] = []
-    for statement in tree.body:
-        if not isinstance(statement, ast.FunctionDef):
-            nodes += ast.walk(statement)
-
-    if any(isinstance(node, ast.Call) for node in nodes):
-        return frozenset(strings_in(nodes))
-    return frozenset()
 
 
 def strings_in(nodes: Iterable[ast.AST]) -> Iterator[str]:
