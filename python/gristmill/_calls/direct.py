@@ -9,9 +9,9 @@ from __future__ import annotations
 from time import perf_counter
 from typing import Any, Callable, Iterator, Sequence
 
-from gristmill._calls import tables
+from gristmill._calls import opened, tables
 from gristmill._calls.attempts import Attempts
-from gristmill._calls.copies import packed_if_exact
+from gristmill._calls.copies import packed_if_exact, unpacked
 from gristmill._calls.outcomes import MAX_RESULT_BYTES, Outcome
 from gristmill._calls.saved import SavedCalls
 from gristmill._calls.tables import NO_TICKET, Key
@@ -27,6 +27,8 @@ MAX_UNSENT = 2048
 # Maximum length of a text that is saved as a plain value.
 MAX_PLAIN_LENGTH = 4096
 TEXTS = (str, bytes)
+# Occurs in the pickle of a model of pydantic 1 or 2.
+MODEL_MARK = b"fields_set__"
 
 
 class DirectCalls:
@@ -58,11 +60,15 @@ class DirectCalls:
         column = self.table.column
         fields = self.table.fields
         argument_of = self.saved_calls.encoder()
-        counts = self.task.scope.counts
+        scope = self.task.scope
+        counts = scope.counts
+        calls = [attempts.function.call]
+        sees_files = self.table.version is None
         for record in records:
             argument = argument_of(record, fields)
             counts_before = counts.copy()
             file_reads = context.file_reads
+            scope.opened = None
             started = perf_counter()
             results = call(record)
             is_slow = perf_counter() - started > QUICK_SECONDS
@@ -74,13 +80,17 @@ class DirectCalls:
                 len(value) <= MAX_PLAIN_LENGTH if type(value) in TEXTS else type(value) in PLAIN
             )
             has_read_file = context.file_reads != file_reads
-            has_effects = has_read_file or counts != counts_before
+            files = opened.files_of(calls, scope) if sees_files else ()
+            has_effects = has_read_file or files or counts != counts_before
             if is_plain and argument and not has_effects and self.is_unchanged(record, argument):
                 self.arguments.append(argument)
                 self.values.append(value)
                 self.numbers.append(next(tables.NUMBERS))
             else:
-                self.save(record, argument, results, added(counts_before, counts), has_read_file)
+                own_counts = added(counts_before, counts)
+                saved = self.save(record, argument, results, own_counts, has_read_file, files)
+                if saved and self.is_strict and not is_plain and MODEL_MARK in saved[0]:
+                    results = self.as_restored(results[0], saved[0])
 
             if is_slow or len(self.values) >= MAX_UNSENT:
                 self.send()
@@ -92,6 +102,20 @@ class DirectCalls:
         if method == "filter":
             return bool(results)
         return results[0] if method == "map" else results[0][1]
+
+    def as_restored(self, result: Record, data: bytes) -> Sequence[Record]:
+        """A result as the next run will get it.
+
+        A model of pydantic has a set, whose order differs in a copy. A later function's calls are
+        found by that order too.
+        """
+        copy = unpacked(data)
+        column = self.table.column
+        if column is not None:
+            return ({**result, column: copy[column]},)
+        if self.table.method == "map_values":
+            return ((result[0], copy[1]),)
+        return (copy,)
 
     def is_unchanged(self, record: Record, argument: bytes) -> bool:
         """Whether the call has left the record as it was."""
@@ -112,26 +136,30 @@ class DirectCalls:
         results: Sequence[Record],
         counts: dict[str, int],
         reads_file: bool,
-    ) -> None:
+        files: opened.Files,
+    ) -> list[bytes]:
+        """Returns the packed results that it has saved."""
         self.saved_calls.count_made(1)
         if not argument:
-            return self.saved_calls.note_unsaved()
+            self.saved_calls.note_unsaved()
+            return []
         if self.watch.evidence():
-            return
+            return []
 
         packed_results = []
         for result in results:
             data = packed_if_exact(result, self.is_strict)
             if data is None or len(data) > MAX_RESULT_BYTES:
-                return self.saved_calls.note_unsaved()
+                self.saved_calls.note_unsaved()
+                return []
             packed_results.append(data)
 
         key = Key(tuple(self.table), argument, next(tables.NUMBERS), self.task.scope.file, "")
         outcome = Outcome(packed_results, (counts, []))
         used = tables.FILE if reads_file else ""
-        tables.save(
-            self.task.streams, NO_TICKET, tables.key_after_call(key.packed(), record), outcome, used
-        )
+        packed_key = tables.key_after_call(key.packed(), record)
+        tables.save(self.task.streams, NO_TICKET, packed_key, outcome, used, files)
+        return packed_results
 
     def send(self) -> None:
         if not self.values:

@@ -13,7 +13,7 @@ from itertools import chain, islice
 from time import perf_counter, process_time
 from typing import Callable, Iterator, Mapping, NamedTuple, Sequence
 
-from gristmill._calls import tables
+from gristmill._calls import opened, tables
 from gristmill._calls.attempts import Attempts
 from gristmill._calls.copies import MAX_PARTS, Changes, packed_if_exact, unpacked
 from gristmill._calls.direct import DirectCalls
@@ -306,6 +306,7 @@ class Helpers(Window):
         record_changes = Changes(record, watched_parts)
 
         file_reads = context.file_reads
+        self.task.scope.opened = None
         started = perf_counter()
         outcome = self.outcome_of(record, item.file)
         called_with = self.attempts.called_with(record) if self.attempts else record
@@ -326,7 +327,9 @@ class Helpers(Window):
         if not (evidence_of_state or record_changes):
             used = tables.FILE if context.file_reads != file_reads else ""
             key = tables.key_after_call(item.key, called_with)
-            tables.save(self.task.streams, tables.NO_TICKET, key, outcome, used)
+            version = self.attempts.function.version if self.attempts else None
+            files = opened.files_of(self.stage.functions, self.task.scope, version)
+            tables.save(self.task.streams, tables.NO_TICKET, key, outcome, used, files)
         return outcome, evidence_of_state
 
     def outcome_of(self, record: Record, file: str | None) -> Outcome:

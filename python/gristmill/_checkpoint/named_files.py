@@ -32,6 +32,10 @@ class Status(NamedTuple):
     modified_ns: int
     changed_ns: int
 
+    @classmethod
+    def of(cls, path: str, status: os.stat_result) -> Status:
+        return cls(path, status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
+
 
 def status_of(path: str) -> Status:
     try:
@@ -45,7 +49,7 @@ def status_of(path: str) -> Status:
 
     if not stat.S_ISREG(status.st_mode):
         raise ValueError(f"depends_on takes regular files and folders, and {path} is neither")
-    return Status(path, status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
+    return Status.of(path, status)
 
 
 def statuses_below(path: str) -> Iterator[Status]:
@@ -78,13 +82,15 @@ def digests_of(paths: Iterable[str]) -> list[str]:
 def digest_of(path: str) -> str:
     contents = []
     for status in statuses_below(path):
-        age = time.time() - status.changed_ns / 1e9
-        if age > SETTLED_SECONDS:
-            digest = remembered_digest(status)
-        else:
-            digest = source_files.digest_of_file(status.path)
-        contents.append((os.path.relpath(status.path, path), digest))
+        contents.append((os.path.relpath(status.path, path), digest_of_content(status)))
     return source_files.digest(ascii(contents).encode())
+
+
+def digest_of_content(status: Status) -> str:
+    age = time.time() - status.changed_ns / 1e9
+    if age > SETTLED_SECONDS:
+        return remembered_digest(status)
+    return source_files.digest_of_file(status.path)
 
 
 @functools.lru_cache(maxsize=MAX_FILES)

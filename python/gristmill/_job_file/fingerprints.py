@@ -11,11 +11,11 @@ import sys
 import types
 from typing import Any, Iterable, Iterator
 
-from gristmill._checkpoint import source_files
+from gristmill._checkpoint import source_files, task_files
 from gristmill._checkpoint.fingerprints import Function, Main, installed_once, of_functions
 from gristmill._job_file.job import Job
 from gristmill._job_file.steps import mapper
-from gristmill._script import process
+from gristmill._script import context, process
 from gristmill._script.modules import loaded_user_modules
 
 
@@ -150,7 +150,7 @@ def of_file(job: Job, path: str) -> dict[str, dict[str, str]]:
     namespace = vars(job.module)
     shipped = []
     for file in source_files.files_below(folder):
-        if file == path or "/.harness/" in file:
+        if file == path or "/.harness/" in file or os.path.basename(file) == task_files.NAME:
             continue
         if os.path.isfile(file):
             shipped.append(file)
@@ -178,4 +178,7 @@ def of_file(job: Job, path: str) -> dict[str, dict[str, str]]:
     parent = os.path.dirname(folder)
     temporary_names = (os.path.basename(parent), os.path.basename(os.getcwd()))
     main = Main(path, namespace, temporary=temporary_names, installed=installed_once(folder))
-    return of_functions(dict(functions_of(job)), common, main)
+    tasks = of_functions(dict(functions_of(job)), common, main)
+    if context.observer and context.observer.log:
+        task_files.add_to_tasks(context.observer.log.path, tasks, context.observer.roots)
+    return tasks

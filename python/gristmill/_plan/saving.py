@@ -9,7 +9,8 @@ import sys
 from typing import Any, Iterator, Mapping, NamedTuple
 
 from gristmill._calls.function import Function
-from gristmill._checkpoint import fingerprints, released_versions
+from gristmill._checkpoint import fingerprints, released_versions, task_files
+from gristmill._checkpoint.file_states import Roots
 from gristmill._checkpoint.records import RecordCode
 from gristmill._client.checkpoints import Checkpoint, Identity, completed_jobs, digest, new_run
 from gristmill._client.stored import Stored
@@ -38,6 +39,8 @@ class Saving(NamedTuple):
     is_numbered: bool
     # The user's classes and functions that may occur in the job's output records.
     record_code: RecordCode
+    # The path of a local job's `task_files.Log`.
+    opened_log: str | None
 
 
 def identity_of(function: Function) -> tuple[object, ...]:
@@ -125,10 +128,15 @@ def functions_of(
                 if function and is_numbered:
                     name = f"function {numbers[id(function)]} with interpreters of its own"
                     identity = released.identity_of(function)
-                    yield operator_key, fingerprints.Function(name, identity)
+                    yield operator_key, fingerprints.Function(name, identity, is_released=True)
                 elif function:
                     identity = identity_of(function)
-                    yield operator_key, fingerprints.Function("a function with options", identity)
+                    yield (
+                        operator_key,
+                        fingerprints.Function(
+                            "a function with options", identity, is_released=True
+                        ),
+                    )
                 elif has_functions:
                     identity = (operator, classes)
                     yield (
@@ -216,7 +224,7 @@ def saving_of(
 
     code = dict(functions_of(planner, is_numbered=bool(numbered)))
     tasks = fingerprints.of_functions(code, common, main)
-    identities = Identities(planner, main, variables)
+    identities = Identities(planner, main, variables, checkpoint)
     identities.add_to_tasks(tasks)
     inputs = [
         source.origin if isinstance(source, Stored) else (source.paths, source.settings)
@@ -242,7 +250,10 @@ def saving_of(
     first_operators = [type(operator).__name__ for operator in planner.chains["0/0"]]
     job = Identity(digest(first_operators), digest(tasks["fingerprints"], inputs))
     for name, chain in planner.chains.items():
-        if any(operator.is_external for operator in chain):
+        # A task without a fingerprint is not saved.
+        functions = filter(None, (operator.function_with_options for operator in chain))
+        buffers = any(function.buffers for function in functions)
+        if buffers or any(operator.is_external for operator in chain):
             del tasks["fingerprints"][name]
 
     calls = checkpoint.calls(main_function_of(planner), is_earlier=planner.keying is Keying.ROWS)
@@ -259,6 +270,11 @@ def saving_of(
     else:
         folder = checkpoint.tasks(job)
 
+    opened_log = None
+    if not checkpoint.cluster:
+        opened_log = os.path.abspath(os.path.join(folder, task_files.NAME))
+        task_files.add_to_tasks(opened_log, tasks, Roots())
+
     return Saving(
         folder,
         calls=None if numbered else calls,
@@ -269,4 +285,5 @@ def saving_of(
         identity=identity,
         is_numbered=bool(numbered),
         record_code=identities.results,
+        opened_log=opened_log,
     )

@@ -10,6 +10,8 @@ import sys
 is_supervised = False
 # The folder for values that do not fit in memory.
 temporary_folder = os.path.abspath(os.environ.get("TMPDIR", "."))
+# The folder that really holds the job's shipped files, to which links lead. Empty outside a job.
+shipped_folder = ""
 
 
 def flush_prints() -> None:

@@ -19,7 +19,7 @@ import os
 import sys
 from typing import Callable
 
-from gristmill._script import generators, process, user_warnings
+from gristmill._script import context, generators, process, user_warnings
 from gristmill._script.context import params
 from gristmill._script.failures import UserError
 from gristmill._task import profile
@@ -37,6 +37,12 @@ def load_job_file(path: str) -> tuple[Program, dict[str, object]]:
     """Loads a job file, and returns it with its description for the program."""
     from gristmill._job_file.job import Job
 
+    # With a checkpoint, the program provides `task_files.NAME`.
+    if os.path.exists(".opened"):
+        from gristmill._checkpoint import file_events
+
+        file_events.begin(os.path.abspath(".opened"))
+
     with generators.ignoring_seeds():
         job = Job(path, os.path.basename(path))
     definition = job.describe()
@@ -44,6 +50,8 @@ def load_job_file(path: str) -> tuple[Program, dict[str, object]]:
         from gristmill._job_file import fingerprints
 
         definition.update(fingerprints.of_file(job, path))
+    if context.observer:
+        context.observer.watch(())
 
     if os.environ.get("GRISTMILL_CHECK"):
         from gristmill._job_file import check
@@ -132,6 +140,7 @@ def main(path: str) -> None:
     params_json = os.environ.get("GRISTMILL_PARAMS", "{}")
     params.update(json.loads(params_json))
 
+    process.shipped_folder = os.path.dirname(os.path.realpath(path))
     job_folder = os.path.dirname(path)
     sys.path.insert(0, job_folder)
     wheels_folder = os.path.join(job_folder, ".wheels")

@@ -16,16 +16,24 @@ import pickle
 import re
 import sys
 import time
-from typing import IO, TYPE_CHECKING, Any, Mapping, NamedTuple, Sequence
+from typing import IO, TYPE_CHECKING, Any, Iterator, Mapping, NamedTuple, Sequence
 
 from gristmill._calls.actors import ActorConfig
 from gristmill._calls.function import Function
 from gristmill._calls.saved import Policy
 from gristmill._calls.watch import Watched
 from gristmill._codec import classes
-from gristmill._operators.base import Operator
+from gristmill._operators.base import Each, Operator
 from gristmill._operators.chains import Chain, Identity, Work
-from gristmill._script import generators, logs, module_values, off_path, settings, user_warnings
+from gristmill._script import (
+    context,
+    generators,
+    logs,
+    module_values,
+    off_path,
+    settings,
+    user_warnings,
+)
 from gristmill._script.failures import UserError
 from gristmill._script.modules import loaded_user_modules
 from gristmill._task.task import Description
@@ -33,6 +41,7 @@ from gristmill._worker.names import NAMES
 
 if TYPE_CHECKING:
     from gristmill._calls.actor import Actor
+    from gristmill._checkpoint.observer import Given
 
 # Increment `VERSION` when plans may contain something that earlier releases do not know. `OLDEST`
 # is the oldest version that still runs.
@@ -85,7 +94,8 @@ class Caller(NamedTuple):
     settings: dict[str, Any]
     filters: list[tuple[Any, ...]]
     recursion_limit: int
-    # The fields of each `module_values.Sent`, under the key "sent".
+    # The fields of each `module_values.Sent`, under the key "sent". With a checkpoint, the key
+    # "opened" has the `log` of the job's `Observer`.
     variables: dict[str, Any]
     # The levels of its loggers.
     levels: dict[str, int]
@@ -127,6 +137,17 @@ class Plan:
             has_recent_caller,
             Watched(**watched or {}),
         )
+
+    def functions(self) -> Iterator[Given]:
+        from gristmill._checkpoint.observer import Given
+
+        for chain in self.chains.values():
+            for operator in chain:
+                function = operator.function_with_options
+                if function:
+                    yield Given(function.call, function.arguments, function.version is not None)
+                elif isinstance(operator, Each):
+                    yield from map(Given, operator.functions)
 
     def work_of(self, description: Description) -> Work:
         assert description.pass_, "a plan has steps"
@@ -232,6 +253,7 @@ def load(path: str) -> Plan:
         if caller.process:
             adopt_caller_process(Process(*caller.process))
 
+        observe_files(caller.variables)
         sys.argv[:] = caller.arguments
         settings.apply(caller.settings)
         logs.forward(caller.levels)
@@ -244,7 +266,31 @@ def load(path: str) -> Plan:
     user_warnings.use_filters(caller.filters)
     module_values.adopt(caller.variables.get("sent", ()))
     has_recent_caller = isinstance(package_version, int) and package_version >= RECENT_CALLER
-    return Plan(**converted(fields), has_recent_caller=has_recent_caller)
+    plan = Plan(**converted(fields), has_recent_caller=has_recent_caller)
+    if context.observer:
+        context.observer.watch(plan.functions())
+    return plan
+
+
+# Whether a job without a checkpoint may have left the content of files in modules or instances.
+has_run_unobserved = False
+
+
+def observe_files(variables: Mapping[str, Any]) -> None:
+    """With a checkpoint, starts to observe files, and first drops what may hold stale content."""
+    global has_run_unobserved
+    has_checkpoint = "opened" in variables
+    if has_checkpoint or context.observer:
+        from gristmill._checkpoint import file_events, observer
+
+        file_events.end()
+
+    if has_checkpoint:
+        if observer.forget_changed() or has_run_unobserved:
+            unload_user_modules()
+            file_events.outdate_instances()
+        file_events.begin(variables["opened"])
+    has_run_unobserved = not has_checkpoint
 
 
 # All loaded user modules were imported after this time. A module whose file has changed since then
@@ -266,7 +312,6 @@ def adopt_caller_process(process: Process) -> None:
 
     Unloads the user's modules if any was edited.
     """
-    global imports_started
     os.chdir(process.folder)
     if process.writes_bytecode:
         cache_bytecode(process.bytecode_folder)
@@ -289,12 +334,17 @@ def adopt_caller_process(process: Process) -> None:
     has_same_places = sys.path == process.path and not has_moved
     are_current = has_same_places and all(map(is_unchanged, modules.values()))
     if not are_current:
-        for name in modules:
-            del sys.modules[name]
+        unload_user_modules()
         sys.path[:] = process.path
-        imports_started = time.time()
-        user_modules.cache_clear()
     importlib.invalidate_caches()
+
+
+def unload_user_modules() -> None:
+    global imports_started
+    for name in user_modules(tuple(sys.modules)):
+        del sys.modules[name]
+    imports_started = time.time()
+    user_modules.cache_clear()
 
 
 def cache_bytecode(folder: str | None) -> None:

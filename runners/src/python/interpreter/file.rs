@@ -1,8 +1,9 @@
 //! A job's Python file and its interpreters. All passes of the job on this machine share them.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
+use std::{fs, io};
 
 use gristmill_engine::error::Error;
 use gristmill_engine::job::Context;
@@ -25,6 +26,10 @@ use crate::python::install::installation::{self, Installation, Launcher};
 use crate::python::install::warm::Cache;
 use crate::python::saved::library::Library;
 use crate::trial::{Kind, Trial};
+
+/// The log of the files that a job file's functions have opened, as in `_checkpoint/task_files.py`. The checkpoint holds
+/// it, and each interpreter's folder has a link of the same name.
+const OPENED: &str = ".opened";
 
 /// The interpreters of `--resident`.
 static RESIDENT: Mutex<Option<Arc<Interpreters>>> = Mutex::new(None);
@@ -151,8 +156,9 @@ impl File {
             environment.push(("GRISTMILL_FINGERPRINTS".into(), "1".into()));
         }
 
-        let command =
-            loaded.launcher.command(&[], |words| place.command(&self.flags.sandbox, words, environment, folder));
+        let mut sandbox = self.flags.sandbox.clone();
+        sandbox.sandbox_write.extend(self.opened_log());
+        let command = loaded.launcher.command(&[], |words| place.command(&sandbox, words, environment, folder));
         let idle_timeout = match self.flags.timeout {
             0 => None,
             seconds => Some(Duration::from_secs(seconds)),
@@ -164,9 +170,23 @@ impl File {
         Command { idle_timeout, prefix, ..command }
     }
 
+    /// The path of [`OPENED`], if a job file has a checkpoint. The calling program names the log of a Dataset.
+    fn opened_log(&self) -> Option<PathBuf> {
+        if self.flags.plan.is_some() {
+            return None;
+        }
+        let folder = folder_in(self.flags.checkpoint.as_ref()?, &self.flags);
+        std::path::absolute(folder.join(OPENED)).ok()
+    }
+
     /// Starts an interpreter, or connects to the one that `--attach` names.
     pub(crate) fn interpreter(&self, loaded: &Loaded) -> Result<Interpreter, AttemptError> {
         let folder = loaded.place.files.attempt()?;
+        if let Some(log) = self.opened_log() {
+            let failed = |source| Error::Write { action: "create the checkpoint", path: log.clone(), source };
+            link_log(&log, folder.path()).map_err(failed)?;
+        }
+
         let command = self.command(loaded, folder.path());
         let attached = match &self.flags.attach {
             Some(socket) => Attached::connect(socket, folder.path()),
@@ -239,8 +259,22 @@ impl File {
     }
 }
 
+/// Creates the log if it is missing, and links it into an interpreter's folder.
+fn link_log(log: &Path, folder: &Path) -> io::Result<()> {
+    fs::create_dir_all(log.parent().unwrap_or(log))?;
+    fs::OpenOptions::new().create(true).append(true).open(log)?;
+    std::os::unix::fs::symlink(log, folder.join(OPENED))
+}
+
 /// The checkpoint of a job, below the folder that the user has named.
 fn checkpoint_in(folder: &Path, flags: &Flags) -> Checkpoint {
+    let checkpoint = Checkpoint::new(folder_in(folder, flags));
+    let shows_tasks = flags.plan.as_ref().is_some_and(|plan| plan.shows_tasks);
+    if shows_tasks { checkpoint.with_usual_tasks() } else { checkpoint }
+}
+
+/// The folder of [`checkpoint_in`].
+fn folder_in(folder: &Path, flags: &Flags) -> PathBuf {
     // Use a fixed name for Datasets. Plan files get a new number each time, so a later run would not find a checkpoint
     // named after one.
     let name = if flags.plan.is_some() { "dataset".into() } else { flags.script.name() };
@@ -252,7 +286,5 @@ fn checkpoint_in(folder: &Path, flags: &Flags) -> Checkpoint {
     // A checkpoint of format 3 has no '_' in its name. Keep using its folder: the job reports which of its tasks are
     // out of date, and replaces them.
     let has_old_format = flags.plan.is_none() && !hidden.exists() && folder.join(&name).is_dir();
-    let checkpoint = Checkpoint::new(if has_old_format { folder.join(name) } else { hidden });
-    let shows_tasks = flags.plan.as_ref().is_some_and(|plan| plan.shows_tasks);
-    if shows_tasks { checkpoint.with_usual_tasks() } else { checkpoint }
+    if has_old_format { folder.join(name) } else { hidden }
 }
