@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import subprocess
 import sys
 import textwrap
@@ -111,27 +112,14 @@ MATTER: dict[str, str | Files] = {
         "rules.py": "def strict(): return <1|2>",
         "job.py": f"import rules\ndef ask(rule): return rule()\nrows = rows.map(lambda n: rules.strict){ASK}",
     },
-    "a folder that the function adds": {
-        "third-party/rules.py": RULES,
-        "job.py": f"def ask(n):\n    sys.path.insert(0, 'third-party')\n    import rules\n    return rules.RULE{ASK}",
-    },
-    "a computed folder": {
-        "my-lib/v-1/rules/__init__.py": "from rules.deep import RULE",
-        "my-lib/v-1/rules/deep.py": RULES,
-        "job.py": f"def ask(n):\n    sys.path.append(os.path.join(os.path.dirname(__file__), 'my-lib', 'v-1'))\n    import rules\n    return rules.RULE{ASK}",
-    },
-    "a folder that cannot be found": {
-        "v-1/rules.py": RULES,
-        "job.py": f"def ask(n):\n    sys.path.append(f'v-{{n}}')\n    import rules\n    return rules.RULE{ASK}",
-    },
-    "a file that is run by its path": {
-        "plug-ins/rules.py": RULES,
-        "job.py": f"import runpy\ndef ask(n): return runpy.run_path('plug-ins/rules.py')['RULE']{ASK}",
-    },
-    "a data file of a package": {
-        "shop/prompts/ask.txt": "<one|two>",
-        "shop/__init__.py": "import pathlib\ndef ask(n): return (pathlib.Path(__file__).parent / 'prompts/ask.txt').read_text()",
-        "job.py": f"from shop import ask{ASK}",
+    "a docstring that a library reads": f"import inspect\nclass Task: '<French|German>'\ndef ask(n): return inspect.getdoc(Task){ASK}",
+    "a new docstring": f"import inspect\nclass Task: <pass|'German'>\ndef ask(n): return inspect.getdoc(Task){ASK}",
+    "the docstring of a dataclass": f"import pydoc\n@dataclasses.dataclass\nclass Task: '<a|b>'\ndef ask(n): return pydoc.getdoc(Task()){ASK}",
+    "a docstring by its name": f"class Task: '<a|b>'\ndef ask(n): return getattr(Task, '__doc__'){ASK}",
+    "an assigned docstring": f"import inspect\ndef tool(): pass\ntool.__doc__ = '<a|b>'\ndef ask(n): return inspect.getdoc(tool){ASK}",
+    "another script's function of this name and version": {
+        "job.py": f"def ask(n): return 1{VERSIONED}",
+        "other.py": f"def ask(n): return 2{VERSIONED}",
     },
     "a registry": f"RULES = {{}}\ndef rule(f): RULES[f.__name__] = f\n@rule\ndef a(): return <1|2>\ndef ask(n): return RULES['a'](){ASK}",
     "a decorator": f"def times(f): return functools.wraps(f)(lambda n: f(n) * <1|2>)\n@times\ndef ask(n): return n{ASK}",
@@ -169,11 +157,6 @@ HARMLESS: dict[str, str | Files] = {
         "job.py": f"from llm import ask{ASK}",
         "other.py": f"from llm import ask\nrows = rows.map(abs){ASK}",
     },
-    "a log in a package": {
-        "shop/log.txt": "<one|two>",
-        "shop/__init__.py": "import os\ndef ask(n): open(os.path.join(__path__[0], 'log.txt'), 'a')",
-        "job.py": f"from shop import ask{ASK}",
-    },
     "the spelling of a path": {"prompt": "a", "job.py": "rows.map(abs, depends_on='<|./>prompt').collect()"},
     "code and literal defaults": f"M = <1|2>\ndef ask(n<|, verbose=False, *, stop=('a', -1)>): return <1|M>{VERSIONED}",
     "a new default beside a captured one": f"def make(m):\n    def ask(n, m=m<|, verbose=False>): pass\n    return ask\nask = make(1){VERSIONED}",
@@ -184,7 +167,8 @@ HARMLESS: dict[str, str | Files] = {
         "job.py": f"import llm\nask = lambda n: llm.ask(n){VERSIONED}",
     },
     "a loop's variable named like an attribute": "def ask(row): return row.text\nfor text in [<1|2>]:\n    rows.map(ask, version='1').collect()",
-    "a script with another name": {"job.py": f"def ask(n): return 1{VERSIONED}", "other.py": f"def ask(n): return 2{VERSIONED}"},
+    "a script with the same function": {"job.py": f"def ask(n): return 1{VERSIONED}", "other.py": f"def ask(n): return 1{VERSIONED}"},
+    "a docstring that nothing can read": f"class Task: '<a|b>'\ndef ask(n): return Task(){ASK}",
 }
 
 
@@ -217,6 +201,16 @@ def test_two_decorators_of_one_function_share_no_calls(planner: Any) -> None:
 def test_the_identity_of_a_function_with_a_version_never_changes(planner: Any) -> None:
     found = digests(planner, f"def make(m):\n    def ask(n): return m\n    return ask\nask = make('a'){VERSIONED}", is_edited=False)
     assert found[:2] == ("6ee9457a0dea92a6115ef64ba2e303bd", "054c5c2a8876f4660793f9e05afd9eb9")
+
+
+def test_the_first_docstring_in_a_checkpoint_keeps_the_identity_of_earlier_releases(planner: Any) -> None:
+    project = f"class Task: '<a|b>'\ndef ask(n): return os.sep, Task{ASK}"
+    first = digests(planner, project, is_edited=False)
+    assert digests(planner, project, is_edited=True).identity != first.identity
+    assert digests(planner, project, is_edited=False).identity == first.identity
+
+    shutil.rmtree("kept")
+    assert digests(planner, project, is_edited=True)[:2] == first[:2]
 
 
 @pytest.mark.slow

@@ -46,6 +46,8 @@ class VersionWalk(fingerprints.Walk):
         self.added_globals: set[str] = set()
         # Whether it has added a value that the key of earlier releases leaves out.
         self.exceeds_released = False
+        # The user's modules with a function or a class that it has added by name.
+        self.homes: list[str] = []
 
     def add_loop_variables(self, function: object) -> None:
         """A loop at the top of a script makes a different function in each round, as an enclosing
@@ -74,6 +76,8 @@ class VersionWalk(fingerprints.Walk):
             return
 
         self.add(name_of(function))
+        if is_user_function(function):
+            self.homes.append(str(function.__globals__.get("__name__")))
         if "__wrapped__" in vars(function) and is_user_function(function):
             self.add(definitions.outermost_function(function))
 
@@ -104,6 +108,8 @@ class VersionWalk(fingerprints.Walk):
         Any other also by the values that went into it.
         """
         self.add(name_of(cls))
+        if is_user_class(cls) and cls.__module__ in sys.modules:
+            self.homes.append(cls.__module__)
         if not is_user_class(cls) and "<locals>" not in cls.__qualname__:
             return
 

@@ -10,10 +10,11 @@ import functools
 from typing import Mapping, NamedTuple
 
 from gristmill._calls.function import Function
-from gristmill._checkpoint import fingerprints, named_files, source_files, versions
+from gristmill._calls.saved import name_of
+from gristmill._checkpoint import claims, fingerprints, homes, named_files, source_files, versions
 from gristmill._checkpoint.calls import CallWalk
 from gristmill._checkpoint.records import Producers, RecordCode
-from gristmill._client.checkpoints import digest
+from gristmill._client.checkpoints import Checkpoint, digest
 from gristmill._client.stored import Stored
 from gristmill._operators.base import Operator
 from gristmill._plan.planner import Planner
@@ -30,12 +31,17 @@ class CallIdentity(NamedTuple):
 
 class Identities:
     def __init__(
-        self, planner: Planner, main: fingerprints.Main, variables: Mapping[str, str]
+        self,
+        planner: Planner,
+        main: fingerprints.Main,
+        variables: Mapping[str, str],
+        checkpoint: Checkpoint,
     ) -> None:
         """`variables` are the environment variables that a cluster gives to the functions."""
         self.planner = planner
         self.main = main
         self.variables = variables
+        self.checkpoint = checkpoint
 
         # The identity of each function with options, by chain and position.
         self.calls: dict[tuple[str, int], CallIdentity] = {}
@@ -105,9 +111,33 @@ class Identities:
         content = sorted(walk.parts.items()), function.format, function.version, files
         content_digest = source_files.digest(ascii(content).encode())
 
+        suffix = self.suffix_of(function, walk, content_digest)
+        if suffix:
+            content_digest = source_files.digest(f"{content_digest} {suffix}".encode())
+            exceeds_released = True
+
         dependencies = fingerprints.dependencies_of([walk])
         dependencies.update(dependencies_on_files(function))
         return CallIdentity(content_digest, dependencies, exceeds_released or bool(files))
+
+    def suffix_of(self, function: Function, walk: fingerprints.Walk, identity: str) -> str:
+        """What tells the function from others that have had this identity in the checkpoint."""
+        if not isinstance(walk, versions.VersionWalk):
+            docstrings = walk.docstrings_read()
+            if not docstrings:
+                return ""
+            texts = sorted((name, sorted(map(str, found))) for name, found in docstrings.items())
+            return claims.suffix_for_docstrings(self.checkpoint, identity, digest(texts))
+
+        if not walk.homes:
+            return ""
+
+        code_walk = CallWalk(self.main)
+        code_walk.depend("the function", callable_of(function))
+        code_walk.run()
+        code = digest(sorted(code_walk.parts.items()), sorted(code_walk.docstrings.items()))
+        title = f"{name_of(function.call)} of version {function.version!r}"
+        return homes.line_of(self.checkpoint, identity, homes.path_of(walk.homes), code, title)
 
     def walk_version(self, function: Function) -> tuple[fingerprints.Walk, bool]:
         walk = versions.VersionWalk(self.main)
