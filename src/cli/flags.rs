@@ -17,8 +17,8 @@ use gristmill_engine::job::{MAX_PARTS, Options};
 use gristmill_engine::steps::Graph;
 use rustix::fs::Access;
 
-use super::location;
 use super::output::{Failure, report};
+use super::{across_rows, location};
 use gristmill_engine::mem::limit;
 use gristmill_engine::output::table::{Changed, Choices, Dropped};
 use gristmill_engine::sizes::Size;
@@ -35,8 +35,8 @@ pub(crate) struct JobFlags {
     ///
     /// A folder stands for all files below it, except markers such as _SUCCESS and names that begin with '.'.
     /// Compressed data is recognised by its content and decompressed: gzip, zstd, bzip2, xz, lz4, compress and zlib.
-    /// Hadoop's snappy and LZ4 files are recognised by their names. An input that is given twice is read twice, as two
-    /// documents of the same name. A URL such as file:///logs names a path of this machine. URLs with s3://, az:// and
+    /// Hadoop's snappy and LZ4 files are recognised by their names. A file that different inputs match is read once, but an
+    /// input that is given twice is read twice. A URL such as file:///logs names a path of this machine. URLs with s3://, az:// and
     /// gs:// name objects in buckets of Amazon S3, Azure and Google Cloud; credentials are read from the environment
     /// variables of their own tools. Without INPUT, standard input is read unless it is a terminal.
     #[arg(id = "job.input", value_name = "INPUT", value_hint = ValueHint::AnyPath)]
@@ -146,7 +146,7 @@ pub(crate) struct AppendFlags {
     #[arg(id = "job.table.changed", long = "changed", value_name = "WHAT", help_heading = OUTPUT)]
     #[arg(requires = "job.table.only-new")]
     changed: Option<Changed>,
-    /// With --only-new, whether files that look like recorded inputs from another folder are those inputs
+    /// With --only-new, whether files that look like recorded inputs of another name are those inputs
     #[arg(id = "job.table.moved", long = "moved", value_name = "ANSWER", help_heading = OUTPUT)]
     #[arg(requires = "job.table.only-new", value_parser = ["yes", "no"])]
     moved: Option<String>,
@@ -155,6 +155,24 @@ pub(crate) struct AppendFlags {
     #[arg(id = "job.table.dropped", long = "dropped", value_name = "WHAT", help_heading = OUTPUT)]
     #[arg(requires = "job.table.only-new")]
     dropped: Option<Dropped>,
+    /// With --only-new, for an output with rows whose inputs were not recorded: whether it already has the rows of
+    /// these files; by default the job fails
+    #[arg(id = "job.table.already-added", long = "already-added", value_name = "ANSWER", help_heading = OUTPUT)]
+    #[arg(requires = "job.table.only-new", value_parser = ["yes", "no"])]
+    already_added: Option<String>,
+    /// With --only-new and --overwrite, let the rebuild lose the rows of inputs that were deleted; by default it fails
+    #[arg(id = "job.table.deleted", long = "deleted", value_name = "WHAT", help_heading = OUTPUT)]
+    #[arg(requires = "job.table.only-new", value_parser = ["drop"])]
+    deleted: Option<String>,
+    /// With --only-new and --append, remove duplicates, total and join among the new files of each run alone
+    #[arg(id = "job.table.per-run", long = "per-run", help_heading = OUTPUT, requires = "job.table.only-new")]
+    pub(super) per_run: bool,
+    /// Fail if the job adds to a partition that has rows
+    #[arg(id = "job.table.new-partitions", long = "new-partitions", hide = true, requires = "job.table.only-new")]
+    new_partitions: bool,
+    /// Write the result even if it replaces rows and the input is empty, or if every record is skipped
+    #[arg(id = "job.table.allow-empty", long = "allow-empty", help_heading = OUTPUT)]
+    pub(crate) allow_empty: bool,
     /// The version of the table that the job's rows stem from
     #[arg(id = "job.table.since-version", long = "since-version", hide = true)]
     #[arg(requires = "job.table.replace-partitions")]
@@ -183,6 +201,10 @@ impl AppendFlags {
         choices.changed = self.changed;
         choices.moved = self.moved.as_ref().map(|answer| answer == "yes");
         choices.dropped = self.dropped;
+        choices.already_added = self.already_added.as_ref().map(|answer| answer == "yes");
+        choices.drops_deleted = self.deleted.is_some();
+        choices.needs_new_partitions = self.new_partitions;
+        choices.allows_empty = self.allow_empty;
         choices.since = self.since;
         choices.time_ms = std::time::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as u64);
         choices
@@ -198,7 +220,7 @@ impl AppendFlags {
                 let name = &first.name;
                 Err(Failure::Usage(format!("the job joins its inputs; name those that grow, as in --only-new={name}")))
             }
-            _ => Ok(()),
+            _ => across_rows::check_steps(self, graph),
         }
     }
 }

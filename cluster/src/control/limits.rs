@@ -4,7 +4,7 @@ use gristmill_engine::stats::heavy;
 
 /// The highest feature level whose commands this build understands. Raise it whenever a command is added or its effect
 /// changes.
-pub const LEVEL: u32 = 10;
+pub const LEVEL: u32 = 11;
 /// The lowest feature level at which masters run jobs with steps.
 pub const STEPS_LEVEL: u32 = 2;
 /// The lowest feature level at which a job can restart on another build.
@@ -26,6 +26,9 @@ pub const CARE_LEVEL: u32 = 9;
 /// The lowest feature level at which a job keeps the figures of its functions, within the limits in
 /// [`gristmill_engine::stats::functions`].
 pub const FIGURES_LEVEL: u32 = 10;
+/// The lowest feature level at which a job can allow an empty result, and say what to do about deleted and unrecorded
+/// inputs of its table.
+pub const ACCIDENTS_LEVEL: u32 = 11;
 /// How long a submission key is remembered, in milliseconds. During this time, a submission with the same key returns
 /// the existing job.
 pub const KEY_MS: u64 = 24 * 60 * 60 * 1000;

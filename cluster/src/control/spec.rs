@@ -69,6 +69,11 @@ pub fn level(spec: &JobSpec) -> u32 {
 }
 
 fn level_of_job(spec: &JobSpec) -> u32 {
+    let choices = spec.table.unwrap_or_default();
+    if spec.allow_empty || choices.already_added.is_some() || choices.drop_deleted || choices.new_partitions {
+        return limits::ACCIDENTS_LEVEL;
+    }
+
     let records_replacement = spec.replace_partitions && !spec.only_new.is_empty();
     if spec.table.is_some() || records_replacement || takes_care(spec) {
         return limits::CARE_LEVEL;
@@ -138,8 +143,9 @@ fn check_job(spec: &JobSpec, follows: bool) -> Decision<()> {
     let runs_all_phases = spec.phase == i32::from(Phase::Unspecified);
     let may_stream = runs_all_phases && !appends(spec) && !is_in_sequence;
     let choices = spec.table.unwrap_or_default();
-    let answers = [choices.redo_changed, choices.moved, choices.restore_dropped];
-    let answers_about_inputs = choices.rebuild || answers.iter().any(Option::is_some);
+    let answers = [choices.redo_changed, choices.moved, choices.restore_dropped, choices.already_added];
+    let switches = [choices.rebuild, choices.drop_deleted, choices.new_partitions];
+    let answers_about_inputs = switches.contains(&true) || answers.iter().any(Option::is_some);
     // The output of the previous job counts as an input.
     let input_count = if follows { spec.inputs.len() + 1 } else { spec.inputs.len() };
 

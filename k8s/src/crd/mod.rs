@@ -117,6 +117,8 @@ pub struct MapReduceJobSpec {
     pub skip_bad_records: Option<i32>,
     #[serde(default, skip_serializing_if = "is_false")]
     pub overwrite: bool,
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub allow_empty: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub priority: Option<i32>,
     #[serde(skip_serializing_if = "Option::is_none")]

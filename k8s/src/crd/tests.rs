@@ -63,6 +63,7 @@ fn the_definition_has_the_fields_of_the_types() {
         phase: Some(SinglePhase::Map),
         skip_bad_records: Some(1),
         overwrite: true,
+        allow_empty: true,
         priority: Some(1),
         max_attempts: Some(1),
         requires: vec!["python".into()],

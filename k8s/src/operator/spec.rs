@@ -34,6 +34,7 @@ pub(super) fn job(spec: &MapReduceJobSpec) -> JobSpec {
         compress: compress.into(),
         skip_bad_records: unsigned(spec.skip_bad_records).into(),
         overwrite: spec.overwrite,
+        allow_empty: spec.allow_empty,
         priority: spec.priority.unwrap_or_default(),
         max_attempts: unsigned(spec.max_attempts),
         phase: phase.into(),
@@ -71,7 +72,7 @@ mod tests {
             "reducers": 7, "mapTaskBytes": 65_536, "format": "fixed:100", "encoding": "latin-1", "compress": "zstd", "phase": "map",
             "skipBadRecords": 9, "overwrite": true, "priority": -3, "maxAttempts": 2, "requires": ["python"],
             "labels": {"team": "search"}, "noBackups": true, "suspend": true, "activeDeadlineSeconds": 1,
-            "ttlSecondsAfterFinished": 1, "inputNames": ["left", "right"],
+            "ttlSecondsAfterFinished": 1, "inputNames": ["left", "right"], "allowEmpty": true,
         });
         let translated = job(&serde_json::from_value(spec).unwrap());
         let app = App { pushed: "mine@3".into(), arguments: vec!["--key".into(), "1-10".into()], ..App::default() };
@@ -85,6 +86,7 @@ mod tests {
             compress: Compression::Zstd.into(),
             skip_bad_records: 9,
             overwrite: true,
+            allow_empty: true,
             priority: -3,
             max_attempts: 2,
             phase: Phase::Map.into(),

@@ -176,6 +176,7 @@ pub(crate) async fn only_three_fields_can_change(world: &World) {
         json!({"phase": "map"}),
         json!({"skipBadRecords": 1}),
         json!({"overwrite": true}),
+        json!({"allowEmpty": true}),
         json!({"priority": 1}),
         json!({"maxAttempts": 1}),
         json!({"requires": ["python"]}),

@@ -3505,8 +3505,9 @@ pub struct JobSpec {
     #[prost(message, optional, tag = "1")]
     pub app: ::core::option::Option<App>,
     /// Names or globs of objects in the cluster's store. The name of a folder selects all objects below it, except those
-    /// with a component that begins with '\_' or '.'. It may end in '/'. At most 1,000, each of at most 1,024 bytes. May be
-    /// empty only in a job that follows another: its input is then the output of that job.
+    /// with a component that begins with '.', is a marker such as \_SUCCESS, or is a name that tools reserve, such as
+    /// \_temporary. It may end in '/'. An object that different entries match is read once. At most 1,000, each of at most
+    /// 1,024 bytes. May be empty only in a job that follows another: its input is then the output of that job.
     #[prost(string, repeated, tag = "2")]
     pub inputs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Folder in the store for the output: components separated by '/', none of them empty, "." or "..". At most 1,024
@@ -3609,6 +3610,10 @@ pub struct JobSpec {
     /// For a job that adds to a table: what it does where it could otherwise double rows, or keep wrong ones.
     #[prost(message, optional, tag = "29")]
     pub table: ::core::option::Option<TableChoices>,
+    /// Publish the result even if the inputs have no records, or all records were skipped as bad, or all calls of a
+    /// function failed. Otherwise such a job fails, and its output stays as it is.
+    #[prost(bool, tag = "30")]
+    pub allow_empty: bool,
 }
 /// The answers of a job to the questions of its table. A question without an answer fails the job, and changes nothing.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3619,7 +3624,7 @@ pub struct TableChoices {
     /// With `only_new`, for an input that has changed since it was added. True: its rows are replaced. False: they stay.
     #[prost(bool, optional, tag = "2")]
     pub redo_changed: ::core::option::Option<bool>,
-    /// With `only_new`: whether objects that look like recorded inputs from another folder are those inputs.
+    /// With `only_new`: whether objects that look like recorded inputs of another name are those inputs.
     #[prost(bool, optional, tag = "3")]
     pub moved: ::core::option::Option<bool>,
     /// With `only_new`, for rows of partitions that were dropped. True: they are written. False: they are left out.
@@ -3629,6 +3634,16 @@ pub struct TableChoices {
     /// has changed a partition that it replaces. Absent: the version at which the job begins.
     #[prost(uint64, optional, tag = "5")]
     pub since: ::core::option::Option<u64>,
+    /// With `only_new`, for a table with rows whose inputs were not recorded. True: it has the rows of the new objects,
+    /// which are only recorded. False: they are added.
+    #[prost(bool, optional, tag = "6")]
+    pub already_added: ::core::option::Option<bool>,
+    /// With `only_new`: a rebuild may lose the rows of inputs that no longer exist.
+    #[prost(bool, tag = "7")]
+    pub drop_deleted: bool,
+    /// With `only_new`: the job fails if it adds to a partition that has rows, because it computes each as a whole.
+    #[prost(bool, tag = "8")]
+    pub new_partitions: bool,
 }
 /// What the tasks of a step need.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

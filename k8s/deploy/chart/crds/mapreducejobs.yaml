@@ -54,6 +54,9 @@ spec:
                 maximum: 31536000
                 minimum: 1
                 type: integer
+              allowEmpty:
+                description: Write the result even if it replaces rows and the input is empty, or if every record is skipped.
+                type: boolean
               app:
                 description: The app to run. Set either name or pushed.
                 properties:
@@ -225,7 +228,9 @@ spec:
                 oldSelf.requires) && has(self.labels) == has(oldSelf.labels) && (!has(self.labels) ||
                 self.labels == oldSelf.labels) && has(self.noBackups) == has(oldSelf.noBackups) &&
                 (!has(self.noBackups) || self.noBackups == oldSelf.noBackups) && has(self.inputNames) ==
-                has(oldSelf.inputNames) && (!has(self.inputNames) || self.inputNames == oldSelf.inputNames)
+                has(oldSelf.inputNames) && (!has(self.inputNames) || self.inputNames == oldSelf.inputNames) &&
+                has(self.allowEmpty) == has(oldSelf.allowEmpty) && (!has(self.allowEmpty) ||
+                self.allowEmpty == oldSelf.allowEmpty)
             - fieldPath: .output
               message: the output lies in one of the inputs; choose another folder
               rule: "!self.inputs.exists(input, self.output == input || self.output + '/' == input || self.output.startsWith(input + '/') || (input.endsWith('/') && self.output.startsWith(input)))"

@@ -121,6 +121,8 @@ fn spec_words(spec: &api::JobSpec) -> Vec<String> {
         ("--changed", table.redo_changed, "redo", "accept"),
         ("--moved", table.moved, "yes", "no"),
         ("--dropped", table.restore_dropped, "restore", "skip"),
+        ("--already-added", table.already_added, "yes", "no"),
+        ("--deleted", table.drop_deleted.then_some(true), "drop", ""),
     ];
     for (name, answer, if_true, if_false) in answers {
         if let Some(answer) = answer {
@@ -132,6 +134,7 @@ fn spec_words(spec: &api::JobSpec) -> Vec<String> {
         ("--overwrite", spec.overwrite || table.rebuild),
         ("--append", spec.append && !table.rebuild),
         ("--replace-partitions", spec.replace_partitions),
+        ("--allow-empty", spec.allow_empty),
         ("--no-backups", spec.no_backups),
     ];
     for (name, is_set) in switches {

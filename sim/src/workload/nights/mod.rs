@@ -94,7 +94,7 @@ fn choices_of(growth: Option<Growth>, number: u64) -> Option<TableChoices> {
             redo_changed: answer,
             moved: answer,
             restore_dropped: answer,
-            since: None,
+            ..TableChoices::default()
         }),
         Growth::ReplacePartitions => Some(TableChoices { since: Some(u64::MAX), ..TableChoices::default() }),
         Growth::Append => None,

@@ -22,7 +22,7 @@ const MISTAKE: u8 = 6;
 const LIMIT: &str = "job.limit";
 const ALLOW: &str = "job.allow";
 /// Flags of `run` that `check --help` hides. `check` still accepts them, except for `--explain`, `--json` and `--ui`.
-const HIDDEN: &str = "output overwrite append replace-partitions only-new compress sync threads chunk-size keep-steps checkpoint split-by-key attempts debug explain json ui";
+const HIDDEN: &str = "output overwrite append replace-partitions only-new allow-empty compress sync threads chunk-size keep-steps checkpoint split-by-key attempts debug explain json ui";
 
 const ABOUT: &str = "Find mistakes that make a job's result depend on how it is run";
 const DETAILS: &str = "Takes the arguments of run, and writes no output. Runs the job over the first records of its input \

@@ -316,6 +316,7 @@ fn spec(
             super::code::make_portable(&flags.cluster, &flags.require, entry, matches, &mut app.arguments, on_note)?;
     }
 
+    crate::cli::across_rows::check_app(&flags.table, entry.name())?;
     if app.steps.is_empty() {
         request.without_steps().map_err(Failure::Usage)?;
     } else if let Ok(graph) = app.steps.parse() {
@@ -369,6 +370,7 @@ fn spec(
         table: table_choices(&choices),
         replace_partitions: flags.table.replace_partitions,
         only_new: flags.table.only_new.clone(),
+        allow_empty: flags.table.allow_empty,
         skip_bad_records: flags.skip_bad_records,
         priority: flags.priority,
         max_attempts: flags.max_attempts.or(job.attempts()).unwrap_or(0),
@@ -393,6 +395,9 @@ fn table_choices(choices: &Choices) -> Option<api::TableChoices> {
         moved: choices.moved,
         restore_dropped: choices.dropped.map(|dropped| dropped == Dropped::Restore),
         since: choices.since,
+        already_added: choices.already_added,
+        drop_deleted: choices.drops_deleted,
+        new_partitions: choices.needs_new_partitions,
     };
     if answers == api::TableChoices::default() { None } else { Some(answers) }
 }
