@@ -108,10 +108,15 @@ async fn find_all(urls: &[String], hidden: Hidden) -> Result<(Vec<Object>, Vec<B
         queries.push(Query { url: url.clone(), store, location, name: name.to_string(), hidden });
     }
 
-    let mut objects = map_concurrently(queries, find).await?.concat();
     // Sort in the order in which jobs read their inputs, because read-ahead downloads the objects that follow the
     // current one.
-    objects.sort_by(|a, b| a.url.cmp(&b.url));
+    let mut sorted = BTreeMap::new();
+    let found = map_concurrently(queries, find).await?;
+    for (objects, repetition) in found.into_iter().zip(input::repetitions(urls)) {
+        sorted.extend(objects.into_iter().map(|object| ((object.url.clone(), repetition), object)));
+    }
+
+    let objects: Vec<Object> = sorted.into_values().collect();
     let heads = map_concurrently(objects.clone(), Object::head).await?;
     Ok((objects, heads))
 }

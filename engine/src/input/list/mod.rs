@@ -9,6 +9,7 @@
 mod glob;
 mod hidden;
 mod outputs;
+mod overlaps;
 mod remote;
 mod tables;
 mod walk;
@@ -32,6 +33,7 @@ use crate::scratch::{Mapping, map_file};
 use glob::Glob;
 pub use hidden::{Hidden, UnsettledFile};
 pub use outputs::Outputs;
+pub use overlaps::repetitions;
 pub use remote::{ReadRemote, Remote};
 
 /// The spec that means standard input. It is also used as the path of standard input when inputs are sorted.
@@ -233,8 +235,8 @@ impl Listing {
 ///   their first character.
 ///
 /// Symbolic links are followed, unless the same spec also reaches their target without a link. A spec lists each input
-/// once. An input that several specs name is listed, and read, once for each of them. Paths need not be UTF-8. For a
-/// [table](crate::output::table), only the parts of one committed version are listed.
+/// once. So do different specs that match the same file, but a spec that is given twice lists its inputs twice. Paths
+/// need not be UTF-8. For a [table](crate::output::table), only the parts of one committed version are listed.
 ///
 /// # Errors
 ///
@@ -264,9 +266,34 @@ pub fn listing_without(specs: &[OsString], hidden: Hidden) -> Result<Listing, Er
         return Err(Error::StdinTwice);
     }
 
+    let mut rounds: Vec<Vec<&OsString>> = Vec::new();
+    for (spec, repetition) in specs.iter().zip(repetitions(specs)) {
+        match rounds.get_mut(repetition) {
+            Some(round) => round.push(spec),
+            None => rounds.push(vec![spec]),
+        }
+    }
+
+    let mut listing = Listing::default();
+    for round in rounds {
+        let mut found = list_in_halves(&round, hidden)?;
+        if round.len() > 1 {
+            overlaps::keep_first(&mut found.inputs);
+        }
+        listing.extend(found);
+    }
+
+    // `Path` compares by components, which would put `a/b` before `a-b`.
+    listing.inputs.sort_by(|a, b| bytes(&a.path).cmp(bytes(&b.path)));
+    listing.outputs.sort();
+    listing.repeated.sort();
+    Ok(listing)
+}
+
+fn list_in_halves(specs: &[&OsString], hidden: Hidden) -> Result<Listing, Error> {
     let middle = if specs.len() < MANY_SPECS { specs.len() } else { specs.len() / 2 };
     let (first_half, second_half) = specs.split_at(middle);
-    let mut listing = thread::scope(|scope| {
+    thread::scope(|scope| {
         let list_second_half = move || list_specs(second_half, hidden);
         let spawn = || thread::Builder::new().spawn_scoped(scope, list_second_half).ok();
         let helper = if second_half.is_empty() { None } else { spawn() };
@@ -277,18 +304,12 @@ pub fn listing_without(specs: &[OsString], hidden: Hidden) -> Result<Listing, Er
         };
         listing.extend(more);
         Ok(listing)
-    })?;
-
-    // `Path` compares by components, which would put `a/b` before `a-b`.
-    listing.inputs.sort_by(|a, b| bytes(&a.path).cmp(bytes(&b.path)));
-    listing.outputs.sort();
-    listing.repeated.sort();
-    Ok(listing)
+    })
 }
 
-fn list_specs(specs: &[OsString], hidden: Hidden) -> Result<Listing, Error> {
+fn list_specs(specs: &[&OsString], hidden: Hidden) -> Result<Listing, Error> {
     let mut listing = Listing::default();
-    for spec in specs {
+    for &spec in specs {
         if spec == STDIN {
             listing.inputs.push(Input::new(STDIN.into(), 0, Source::Stdin));
         } else {

@@ -1,6 +1,8 @@
 //! Finds the objects in the store that match the patterns of an input.
 
-use gristmill_engine::input::Hidden;
+use std::collections::BTreeMap;
+
+use gristmill_engine::input::{Hidden, repetitions};
 use gristmill_engine::output::commit::SUCCESS;
 use gristmill_engine::output::table::output_of_bad_records;
 use gristmill_proto::v1::job_error::Reason;
@@ -33,8 +35,9 @@ impl<E: MasterEnv> Operations<E> {
         hidden: Hidden,
         may_be_empty: &(dyn Fn(&str) -> bool + Sync),
     ) -> Result<Vec<(Name, Meta)>, EffectError> {
-        let mut matches = Vec::new();
-        for pattern in patterns {
+        // Sort by name, regardless of the order of the patterns, so that inputs get the same numbers as in a local run.
+        let mut matches = BTreeMap::new();
+        for (pattern, repetition) in patterns.iter().zip(repetitions(patterns)) {
             let list = || store::list_inputs_without(self.env.store(), pattern, hidden);
             let found = objects::with_retries::<E::Rt, _, _>(list).await;
             let found = found.map_err(step_failed(Reason::Input))?;
@@ -43,16 +46,13 @@ impl<E: MasterEnv> Operations<E> {
                 return Err(never(Reason::Input, format!("no object in the store matches {pattern}"), advice));
             }
 
-            matches.extend(found);
+            matches.extend(found.into_iter().map(|(name, meta)| ((name, repetition), meta)));
             if matches.len() > MAX_OBJECTS {
                 let message = format!("the inputs have more than {MAX_OBJECTS} objects");
                 return Err(never(Reason::Input, message, "select fewer objects, or merge small ones"));
             }
         }
-
-        // Sort by name, regardless of the order of the patterns, so that inputs get the same numbers as in a local run.
-        matches.sort_by(|(a, _), (b, _)| a.cmp(b));
-        Ok(matches)
+        Ok(matches.into_iter().map(|((name, _), meta)| (name, meta)).collect())
     }
 
     /// Whether a pattern names the bad records of an existing output, which need not have any.
