@@ -97,7 +97,7 @@ impl Objects {
 
 fn meta(object: &Object) -> Meta {
     let len = object.bytes.bytes().len() as u64;
-    Meta { len, version: Version(object.version.to_string()), modified_ms: object.modified_ms }
+    Meta { len, version: Version(object.version.to_string()), modified_ms: object.modified_ms, changed_ns: 0 }
 }
 
 impl Store for Memory {

@@ -48,6 +48,9 @@ pub struct Meta {
     /// When it was written, in milliseconds since 1970 by the store's clock; 0 if the store does not report it.
     #[serde(default)]
     pub modified_ms: u64,
+    /// When the status of a file last changed, in nanoseconds since 1970; 0 unless the store is a folder.
+    #[serde(default)]
+    pub changed_ns: i64,
 }
 
 /// A page of a listing.

@@ -562,7 +562,7 @@ mod tests {
 
     #[test]
     fn versions_and_ages_are_read_from_objects() {
-        let meta = |len, modified_ms| Meta { len, version: Version(String::new()), modified_ms };
+        let meta = |len, modified_ms| Meta { len, version: Version(String::new()), modified_ms, changed_ns: 0 };
         let kept = |name: &str, len| StoredVersion::parse(Name::new(name).unwrap(), meta(len, 0));
         let name = format!("{}{:010}", versions_prefix("words"), 7);
         let one = kept(&name, 1).unwrap();

@@ -132,7 +132,7 @@ fn meta_of(meta: &ObjectMeta) -> Meta {
     // Truncate to whole seconds, so that listings and lookups agree: MinIO lists milliseconds, but the `Last-Modified`
     // header has none.
     let modified_ms = u64::try_from(meta.last_modified.timestamp()).unwrap_or(0).saturating_mul(1000);
-    Meta { len: meta.size, version: version(meta), modified_ms }
+    Meta { len: meta.size, version: version(meta), modified_ms, changed_ns: 0 }
 }
 
 /// The bytes of a mapping, without copying them.

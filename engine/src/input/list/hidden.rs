@@ -62,8 +62,8 @@ impl Hidden {
         }
     }
 
-    /// Refuses a file that a table would record, if it may still be written under a temporary name: under its final
-    /// name, the table would take it for a new file. `specs` are the inputs that the user has named.
+    /// Refuses a file that a table would record, if it may still be written under a temporary name, so that the
+    /// table would get only some of its rows. `specs` are the inputs that the user has named.
     ///
     /// # Errors
     /// [`UnsettledFile`] if a `_` begins a component of `path` that no spec contains.
@@ -80,8 +80,8 @@ impl Hidden {
 /// See [`Hidden::check_settled`].
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "{path} may still be written, because a name in its path begins with '_', and a table would add it again once it is \
-     renamed; begin the names of unfinished files with '.' instead, or rename this file if it is complete"
+    "{path} may still be written, because a name in its path begins with '_', and a table would then add only half \
+     of it; begin the names of unfinished files with '.' instead, or rename this file if it is complete"
 )]
 pub struct UnsettledFile {
     path: String,

@@ -20,13 +20,13 @@ struct Pair<'s> {
 
 impl Pair<'_> {
     fn has_same_time(&self) -> bool {
-        self.file.has_exact_time && self.file.stamp == self.known.stamp
+        self.file.has_exact_time && self.file.has_time_of(self.known)
     }
 
     fn has_same_content(&self) -> bool {
         match self.known.digest.zip(self.file.digest) {
             Some((known, offered)) => known == offered,
-            None => self.file.stamp == self.known.stamp,
+            None => self.file.has_time_of(self.known),
         }
     }
 
