@@ -4,6 +4,7 @@
 //! errors. The files here parse arguments: `tree` assembles the clap commands, and `flags` and `inputs` handle the
 //! arguments that all jobs share. All data processing is in the engine.
 
+mod across_rows;
 #[cfg(feature = "objects")]
 mod buckets;
 #[cfg(feature = "cluster")]

@@ -317,7 +317,9 @@ impl<T: Item + ?Sized> Dataset<T> {
     where
         T: Ord,
     {
-        self.count_by_value().map(|(record, _)| record)
+        let counts: Dataset<(T::Owned, u64)> =
+            self.counted(Operation::here("distinct"), Order::by_ord::<T>(), as_keys(&ONE));
+        counts.map(|(record, _)| record)
     }
 
     /// The records in ascending order of their keys, and in input order where keys are equal. Floats are ordered as by
