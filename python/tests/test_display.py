@@ -169,7 +169,7 @@ def test_a_result_has_the_rows_that_its_job_wrote(place: str) -> None:
 
     new_lines = gm.read_text(f"{place}/text")
     with_cache = new_lines.union(gm.from_list([1]).filter(lambda n: n > 1).cache())
-    assert [with_cache.write_csv(f"{place}/new", append=True, only_new=new_lines).rows for _ in range(2)] == [7, 0]
+    assert [with_cache.write_csv(f"{place}/new", append=True, only_new=new_lines, per_run=True).rows for _ in range(2)] == [7, 0]
 
 
 @pytest.mark.parametrize("place", ["local", "cluster"], indirect=True)
