@@ -5,7 +5,7 @@ use gristmill_engine::output::table::{Addition, Append, Schema, Table, is_part};
 
 /// Parses the bytes as each kind of file. A commit on top of a valid manifest must produce a valid manifest.
 pub fn run(bytes: &[u8]) {
-    for name in ["part-0.csv", "part-0.csv.gz", "part-0.parquet"] {
+    for name in ["part-0.csv", "part-0.csv.gz", "part-0.jsonl", "part-0.parquet"] {
         for schema in Schema::of_part(name, bytes.len() as u64, bytes.into()).iter() {
             drop(schema.to_part());
         }

@@ -93,6 +93,12 @@ impl Fields {
         }
     }
 
+    /// Whether these are the fields in which Parquet stores a tuple of `len` items, as in a table that a job appends to.
+    fn are_of_tuple(&self, len: usize) -> bool {
+        let mut names = self.all.iter().zip(1..);
+        len > 0 && self.all.len() == len && names.all(|((name, _), n)| *name == format!("_{n}").as_bytes())
+    }
+
     /// The type of field `n`.
     #[inline]
     pub(crate) fn type_at(&self, n: usize) -> &Type {
@@ -144,6 +150,10 @@ impl Type {
             (_, Value::Null) | (Self::Text, _) | (Self::Float, _) => {}
             (Self::Int, Value::Int(n)) if i64::try_from(*n).is_ok() => {}
             (Self::Struct(fields), Value::Struct(_)) => fields.add(value, WITH_TYPES),
+            (Self::Struct(fields), Value::Tuple(items)) if fields.are_of_tuple(items.len()) => {
+                *self = Self::Tuple(fields.all.iter().map(|(_, ty)| ty.clone()).collect());
+                self.add(value);
+            }
             (Self::Tuple(types), Value::Tuple(items)) if types.len() == items.len() => {
                 for (ty, item) in types.iter_mut().zip(items) {
                     ty.add(item);

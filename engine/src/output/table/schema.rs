@@ -1,13 +1,15 @@
-//! The columns of a table. They come from the footer of a Parquet part, or from the header of a CSV part.
+//! The columns of a table. They come from the footer of a Parquet part, the header of a CSV part, or the first rows of
+//! a JSON part.
 
-use std::collections::BTreeSet;
-use std::io::{self, Read as _};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, BufRead as _, BufReader, Read};
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 use crate::format::csv::written::without_apostrophe;
@@ -15,13 +17,15 @@ use crate::format::records;
 use crate::output::commit::decompressed;
 use crate::row::columns::Columns;
 use crate::row::parquet::{Layout, Reader, Writer};
-use crate::row::schema::Fields;
+use crate::row::schema::{Fields, MAX_FIELDS};
 use crate::row::{Batch, OutputFormat, Value, Widened, text};
 
 /// Sizes of the reads, in bytes, that are tried in turn until one contains a part's whole footer or header.
 const WINDOWS: [u64; 3] = [64 << 10, 4 << 20, 256 << 20];
+/// Maximum number of rows of a JSON part whose keys are recorded.
+const SAMPLED_ROWS: usize = 1000;
 
-/// The columns of a table. Empty for tables of plain text or JSON Lines.
+/// The columns of a table. Empty for tables of plain text.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schema {
     #[serde(default)]
@@ -29,15 +33,16 @@ pub struct Schema {
     /// For Parquet: a batch without rows, in Arrow's IPC format and base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     arrow: Option<String>,
-    /// For one part: the columns that may have integers which a float cannot hold.
-    #[serde(skip)]
-    large_integers: Vec<String>,
+    /// For JSON Lines, which has no columns: the keys in the first rows of each commit. They serve only to notice a
+    /// renamed key.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    keys: BTreeSet<String>,
 }
 
 impl Schema {
     /// Whether it has no columns.
     pub fn is_empty(&self) -> bool {
-        self.columns.is_empty()
+        self.columns.is_empty() && self.keys.is_empty()
     }
 
     pub(super) fn names(&self) -> &[String] {
@@ -51,10 +56,6 @@ impl Schema {
         self.columns.iter().cloned().zip(types).collect()
     }
 
-    pub(super) fn has_large_integers(&self, column: &str) -> bool {
-        self.large_integers.iter().any(|path| path == column)
-    }
-
     /// The byte ranges to read, from smallest to largest, to find the schema of a part of `len` bytes. Pass the bytes
     /// of each to [`Schema::of_part`] until it returns a schema.
     pub fn windows(name: &str, len: u64) -> [Range<u64>; 3] {
@@ -66,7 +67,8 @@ impl Schema {
     pub fn of_part(name: &str, len: u64, window: Vec<u8>) -> Option<Self> {
         match OutputFormat::of_part(name)? {
             OutputFormat::Parquet => Self::of_footer(len, window),
-            _ => Self::of_header(name, window),
+            OutputFormat::Csv => Self::of_header(name, window),
+            OutputFormat::Jsonl => Self::of_first_rows(name, len, window),
         }
     }
 
@@ -82,17 +84,13 @@ impl Schema {
             rest.unwrap_or_default().read_exact(out)
         };
         let reader = Reader::open(Arc::new(read), len).ok()?;
-        let large_integers = reader.large_integers();
-        let schema = Self::of_batch(&reader.all_columns()?).ok()?;
-        Some(Self { large_integers, ..schema })
+        Self::of_batch(&reader.all_columns()?).ok()
     }
 
     fn of_header(name: &str, head: Vec<u8>) -> Option<Self> {
         let mut text = Vec::new();
-        let decoder = decompressed(Path::new(name), Box::new(io::Cursor::new(head))).ok()?;
         // Ignore the error: decompressing a truncated window always ends with one.
-        let [.., largest_window] = WINDOWS;
-        let _ = decoder.take(largest_window).read_to_end(&mut text);
+        let _ = text_of(name, head)?.read_to_end(&mut text);
 
         let mut rows = csv::Reader::from_reader(&text[..]);
         let plain = |name: &str| String::from_utf8_lossy(without_apostrophe(name.as_bytes())).into_owned();
@@ -101,6 +99,21 @@ impl Schema {
         // The header is known to be complete only if more text follows it. Otherwise the window may have truncated it.
         let is_complete = rows.position().byte() < text.len() as u64;
         if is_complete { Some(Self { columns, ..Self::default() }) } else { None }
+    }
+
+    fn of_first_rows(name: &str, len: u64, head: Vec<u8>) -> Option<Self> {
+        let is_whole_part = head.len() as u64 == len;
+        let lines = BufReader::new(text_of(name, head)?).split(b'\n').map_while(Result::ok);
+
+        let mut keys = BTreeSet::new();
+        let mut has_row = false;
+        for line in lines.take(SAMPLED_ROWS) {
+            // The window may have truncated the line.
+            let Ok(row) = serde_json::from_slice::<BTreeMap<String, IgnoredAny>>(&line) else { break };
+            keys.extend(row.into_keys());
+            has_row = true;
+        }
+        if has_row || is_whole_part { Some(Self { keys, ..Self::default() }) } else { None }
     }
 
     fn of_batch(batch: &Batch) -> Result<Self, String> {
@@ -119,19 +132,30 @@ impl Schema {
         Ok(Some(batch))
     }
 
-    /// Merges two schemas: the columns of `self`, followed by the columns that only `later` has.
+    /// Merges two schemas as one job over the rows of both would: the columns of `self`, followed by the columns that
+    /// only `later` has.
     pub(super) fn with(&self, later: &Self) -> Result<Self, String> {
         if self.is_empty() || self == later {
             return Ok(later.clone());
         }
         if let (Some(earlier), Some(later)) = (self.batch()?, later.batch()?) {
-            return Self::of_batch(&earlier.evolved(&later)?);
+            return Self::of_batch(&earlier.written_with(&later)?);
         }
 
         let known: BTreeSet<_> = self.columns.iter().collect();
         let added = later.columns.iter().filter(|name| !known.contains(name));
         let columns = self.columns.iter().chain(added).cloned().collect();
-        Ok(Self { columns, arrow: self.arrow.clone(), ..Self::default() })
+        let keys = self.keys.union(&later.keys).take(MAX_FIELDS).cloned().collect();
+        Ok(Self { columns, arrow: self.arrow.clone(), keys })
+    }
+
+    /// Whether parts that have these columns must be rewritten for `next`, which [`Schema::with`] has returned. Other
+    /// tools take the columns of one file for those of all.
+    pub(super) fn outdates_parts(&self, next: &Self) -> bool {
+        match (self.batch(), next.batch()) {
+            (Ok(Some(earlier)), Ok(Some(later))) => !earlier.has_columns_of(&later),
+            _ => !self.columns.is_empty() && self.columns != next.columns,
+        }
     }
 
     /// The columns that have a wider type in `later`, which [`Schema::with`] has returned.
@@ -168,7 +192,8 @@ impl Schema {
         if let Ok(Some(batch)) = self.batch() {
             return batch.typed_columns();
         }
-        let example = self.columns.iter().map(|name| (name.as_bytes().into(), Value::Null)).collect();
+        let names = self.columns.iter().chain(&self.keys);
+        let example = names.map(|name| (name.as_bytes().into(), Value::Null)).collect();
         let mut fields = Fields::default();
         fields.add(&Value::Struct(example), false);
         Columns::of_rows(fields)
@@ -183,4 +208,11 @@ impl Schema {
         records::write(&record, &mut part);
         part
     }
+}
+
+/// Decompresses the head of the part `name`, up to the size of the largest window.
+fn text_of(name: &str, head: Vec<u8>) -> Option<impl Read + use<>> {
+    let [.., largest_window] = WINDOWS;
+    let decoder = decompressed(Path::new(name), Box::new(io::Cursor::new(head))).ok()?;
+    Some(decoder.take(largest_window))
 }

@@ -136,6 +136,8 @@ impl Batch {
         pub(crate) fn type_names(self: &Self) -> Vec<String>;
         pub(crate) fn columns(self: &Self) -> Columns;
         pub(crate) fn typed_columns(self: &Self) -> Columns;
+        pub(crate) fn written_with(self: &Self, &Self) -> Result<Self, String>;
+        pub(crate) fn has_columns_of(self: &Self, &Self) -> bool;
         pub(crate) fn widened_in(self: &Self, &Self) -> Vec<super::Widened>;
     }
 }
@@ -210,7 +212,6 @@ impl Reader {
         pub(crate) fn only_columns(self: &Self) -> Option<Batch>;
         pub(crate) fn partition_values(self: &Self) -> Option<&Batch>;
         pub(crate) fn compression(self: &Self) -> Option<Compression>;
-        pub(crate) fn large_integers(self: &Self) -> Vec<String>;
         pub(crate) fn slice(self: &mut Self, usize) -> ();
         pub(crate) fn limit(self: &mut Self, u64, std::sync::Arc<dyn crate::scratch::Scratch>) -> ();
         pub(crate) fn decode_only(self: &mut Self, &[String]) -> ();

@@ -1,12 +1,13 @@
-//! Evolves the schema of a table when files are added. Columns and struct fields may be added, and a type may become
-//! one that holds all of its values, as in Delta Lake's type widening.
+//! The schema that several files have together. Among files that a job reads, columns and struct fields may be added,
+//! and a type may become one that holds all of its values, as in Delta Lake's type widening. A table that is appended to
+//! gets the types that one job over all of its rows would write.
 
 use std::collections::BTreeMap;
 
 use arrow_array::{RecordBatch, make_array, new_null_array};
 use arrow_schema::{DataType, Field, FieldRef, Fields, Schema};
 
-use super::{Batch, Declared, values};
+use super::{Batch, Declared, Layout, values};
 use crate::row::columns::Columns;
 use crate::row::schema::Type;
 use crate::row::{Value, Widened};
@@ -34,16 +35,53 @@ impl Batch {
         Ok(Self::new(RecordBatch::new_empty(schema.into())))
     }
 
-    /// The columns that have a wider type in `later`, which [`Batch::evolved`] has returned.
+    /// An empty batch with the columns that one job would write for the rows of both batches. Whether each value fits
+    /// its new type shows when it is converted.
+    ///
+    /// # Errors
+    /// Fails if no type holds the values of a column in both.
+    pub(crate) fn written_with(&self, later: &Self) -> Result<Self, String> {
+        let later_columns = later.typed_columns();
+        let mut columns = self.typed_columns();
+        columns.merge(&later_columns);
+        let layout = Layout::of(&columns)?;
+
+        let mut fields = Vec::new();
+        for merged in layout.schema.fields() {
+            match later.fields().find(merged.name()) {
+                Some((_, own)) if own.data_type() == merged.data_type() => {
+                    fields.push(Field::clone(own).with_nullable(merged.is_nullable()));
+                }
+                Some((_, own)) => {
+                    let row = Value::Struct(vec![(values::owned_name(own), example(own))]);
+                    layout.check(&row).map_err(|why| format!("its {why}"))?;
+                    fields.push(Field::clone(merged));
+                }
+                None => fields.push(Field::clone(merged)),
+            }
+        }
+
+        let schema = Schema::new_with_metadata(fields, later.arrow.schema_ref().metadata.clone());
+        Ok(Self::new(RecordBatch::new_empty(schema.into())))
+    }
+
+    /// Whether both batches have the same columns with the same types, in any order.
+    pub(crate) fn has_columns_of(&self, other: &Self) -> bool {
+        let others: BTreeMap<_, _> = other.fields().iter().map(|field| (field.name(), field)).collect();
+        let is_shared = |field: &FieldRef| others.get(field.name()) == Some(&field);
+        self.fields().len() == others.len() && self.fields().iter().all(is_shared)
+    }
+
+    /// The columns that have a wider type in `later`, which [`Batch::written_with`] has returned.
     pub(crate) fn widened_in(&self, later: &Self) -> Vec<Widened> {
         let later = later.leaves();
         let mut widened = Vec::new();
         for (path, earlier) in self.leaves() {
             if let Some(later) = later.get(&path)
-                && widens(earlier, later)
+                && *earlier != DataType::Null
+                && stored(earlier) != stored(later)
             {
-                let may_round = *earlier == DataType::Int64 && later.is_floating();
-                widened.push(Widened { path, may_round });
+                widened.push(Widened { path });
             }
         }
         widened
