@@ -464,7 +464,7 @@ def test_partitions_come_back_with_their_types(is_table: bool) -> None:
     for n, by in enumerate([table.schema.names[1:], ["name"]]):
         data = gm.from_list(table if is_table else table.to_pylist()).write_parquet(f"out{n}", partition_by=by).output
         assert data.sort_by("n").to_arrow().select(table.schema.names).equals(table)
-    assert sorted(os.listdir("out1"))[-2:] == ["name=5%20\u20ac", "name=__HIVE_DEFAULT_PARTITION__"]
+    assert sorted(os.listdir("out1"))[-3:] == ["name=", "name=5%20\u20ac", "name=__HIVE_DEFAULT_PARTITION__"]
     for name, value in [*((name, cells[2 if name == "name" else 0]) for name, cells in columns.items()), ("flag", "true"), ("month", 1)]:
         assert gm.read_parquet("out0", ["n"], filters=[(name, "=", value)]).collect() == [{"n": 2 if name == "name" else 0}]
     os.rename("out0/flag=true", "out0/flag=maybe")

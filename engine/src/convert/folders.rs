@@ -16,8 +16,7 @@ use crate::scratch::Mapping;
 /// Maximum length of a folder name in bytes, which is the limit of common file systems.
 const MAX_NAME: usize = 255;
 
-/// Maps the path of each partition folder to the byte ranges of the part that belong in it. Any text after the path's
-/// last slash is a suffix for the file name.
+/// Maps the path of each partition folder, with a final slash, to the byte ranges of the part that belong in it.
 pub(super) type Folders = BTreeMap<String, Vec<Range<usize>>>;
 
 /// Fails unless other tools find a column of this name in the name of a folder. The name cannot be escaped there,
@@ -104,17 +103,10 @@ pub(super) fn divide(batch: &Batch, columns: &[String]) -> Option<Vec<Batch>> {
     if groups.iter().all(has_folder) { Some(groups) } else { None }
 }
 
-/// Appends a row's partition folders to `path`. An empty string goes into the same folder as a missing value. To tell
-/// them apart, its file name gets the suffix `-empty-N`, where N is the position of the partition column, from 1.
+/// Appends a row's partition folders to `path`.
 fn add_path(row: &Value<'_>, columns: &[String], path: &mut String) -> Result<(), String> {
     for column in columns {
         add_folder(row, column, path)?;
-    }
-
-    for (column, position) in columns.iter().zip(1..) {
-        if row.field(column) == Some(&Value::text(b"")) {
-            path.push_str(&format!("-empty-{position}"));
-        }
     }
     Ok(())
 }
@@ -130,8 +122,6 @@ fn add_folder(row: &Value<'_>, column: &str, path: &mut String) -> Result<(), St
     path.push('=');
     match value {
         Value::Null => path.push_str(NO_VALUE),
-        // Spark rejects a folder name with an empty value, such as `column=`.
-        Value::Text(text) if text.is_empty() => path.push_str(NO_VALUE),
         Value::Bytes(_) | Value::List(_) | Value::Tuple(_) | Value::Struct(_) => {
             return Err(format!("{column} cannot name a folder; partition by text, numbers, dates or times"));
         }

@@ -14,6 +14,7 @@ use crate::format::records::{self, DAMAGED};
 use crate::graph::conversion::COLUMNS;
 use crate::job::Context;
 use crate::output::PartSummary;
+use crate::output::table::stored::Checksummed;
 use crate::row::columns::Columns;
 use crate::row::parquet::{Layout, Reader, Writer};
 use crate::row::{Batch, OutputFormat, Value, text};
@@ -116,8 +117,6 @@ pub(super) struct Table<'t> {
     /// Whether the output is appended to an existing table. If so, mixed types are an error in the partition columns
     /// too.
     pub(super) keeps_types: bool,
-    /// Ensures that the note about empty text in a partition column is reported only once.
-    pub(super) empty_text_note: std::sync::Once,
     pub(super) compress: Option<Compression>,
     pub(super) escapes_formulas: bool,
     pub(super) bounds: Bounds,
@@ -388,24 +387,5 @@ impl Table<'_> {
             Ok(None)
         })?;
         Ok((records, rest))
-    }
-}
-
-/// A writer that counts and checksums its bytes.
-pub(super) struct Checksummed<'s> {
-    pub(super) writer: &'s mut (dyn Write + Send),
-    pub(super) summary: PartSummary,
-}
-
-impl Write for Checksummed<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let n = self.writer.write(bytes)?;
-        self.summary.bytes += n as u64;
-        self.summary.crc32c = crc32c::crc32c_append(self.summary.crc32c, &bytes[..n]);
-        Ok(n)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.writer.flush()
     }
 }

@@ -1,5 +1,6 @@
 //! Names the parts of a table, and decides which files in an output's folder a reader must ignore.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use percent_encoding::percent_decode_str;
@@ -11,6 +12,11 @@ use crate::row::NO_VALUE;
 pub(super) const TAG_LEN: usize = 16;
 /// Minimum number of digits of the number with which the name of a part begins.
 const NUMBER_LEN: usize = 5;
+/// Some releases wrote empty text into the folder of missing values. They marked the part's name with this text and the
+/// position of the partition column, from 1.
+const EMPTY_MARK: &str = "-empty-";
+/// Stands for a missing value in a normalised folder name. No text has this byte.
+const MISSING: u8 = 0xff;
 
 /// The name that a part gets in a table, such as `part-v000002-TAG-00000`. The version comes first, so that parts of
 /// later commits sort later. `tag` identifies the commit attempt.
@@ -20,8 +26,36 @@ pub(super) fn versioned(name: &str, version: u64, tag: &str) -> String {
     format!("{folder}part-v{version:06}-{tag}{}", file.trim_start_matches("part"))
 }
 
-/// The version of the table that this part was written for; `None` for the parts of a new output.
+/// The name of the copy that a commit makes of a part, or of a list of bad records. It sorts where the original did.
+pub(super) fn rewritten(name: &str, version: u64, tag: &str) -> String {
+    let (stem, extension) = split_extension(name);
+    let stem = stem.split(EMPTY_MARK).next().unwrap_or(stem);
+    let stem = split_rewriting(stem).map_or(stem, |(first_stem, _)| first_stem);
+    let folder = partition_of(name);
+    let slash = if folder.is_empty() { "" } else { "/" };
+    format!("{folder}{slash}{stem}-r{version:06}-{tag}{extension}")
+}
+
+/// A file's name without its folder, split before its first dot.
+pub(super) fn split_extension(name: &str) -> (&str, &str) {
+    let file = file_of(name);
+    file.split_at(file.find('.').unwrap_or(file.len()))
+}
+
+/// For the stem of a [`rewritten`] file, that of its first original, and the version that has rewritten it.
+fn split_rewriting(stem: &str) -> Option<(&str, u64)> {
+    let (rest, tag) = stem.rsplit_once('-')?;
+    let (first_stem, version) = rest.rsplit_once("-r")?;
+    if tag.len() == TAG_LEN { Some((first_stem, version.parse().ok()?)) } else { None }
+}
+
+/// The version of the table that this file was written for; `None` for the parts of a new output.
 pub(super) fn version_of(name: &str) -> Option<u64> {
+    let (stem, _) = split_extension(name);
+    if let Some((_, version)) = split_rewriting(stem) {
+        return Some(version);
+    }
+
     let after_prefix = file_of(name).strip_prefix("part-v")?;
     let (version, rest) = after_prefix.split_once('-')?;
     let (tag, _) = rest.split_once('-')?;
@@ -30,7 +64,7 @@ pub(super) fn version_of(name: &str) -> Option<u64> {
 
 /// Whether this is the name of a part that a job has appended to a table, even if its commit failed.
 pub fn is_versioned(name: &str) -> bool {
-    version_of(name).is_some()
+    file_of(name).starts_with("part-") && version_of(name).is_some()
 }
 
 /// Whether this path, relative to an output, is a valid name of a part.
@@ -65,9 +99,26 @@ pub(super) fn folder_of(name: &str) -> &str {
     name.rsplit_once('/').map_or("", |(folder, _)| folder)
 }
 
+/// The folder of the partition that a part's rows belong to. That is its own folder, unless it has an [`EMPTY_MARK`].
+pub(crate) fn partition_of(name: &str) -> Cow<'_, str> {
+    let file = file_of(name);
+    if !file.contains(EMPTY_MARK) {
+        return folder_of(name).into();
+    }
+
+    let stem = file.split('.').next().unwrap_or(file);
+    let mut components: Vec<&str> = folder_of(name).split('/').collect();
+    for position in stem.split(EMPTY_MARK).skip(1) {
+        let index = position.parse().ok().and_then(|position: usize| position.checked_sub(1));
+        if let Some(component) = index.and_then(|index| components.get_mut(index)) {
+            *component = component.strip_suffix(NO_VALUE).unwrap_or(component);
+        }
+    }
+    components.join("/").into()
+}
+
 /// Normalises a partition's folder path, so that the names that different releases give to one partition compare equal.
-/// Release 0.1.0 escaped more characters, and gave empty text a folder of its own. Later releases put empty text into
-/// the folder of missing values.
+/// Release 0.1.0 escaped more characters.
 pub(super) fn partition_in(folder: &str) -> Vec<Vec<u8>> {
     folder.split('/').map(normalised).collect()
 }
@@ -94,13 +145,12 @@ pub(super) fn is_within(partition: &[Vec<u8>], folder: &[Vec<u8>]) -> bool {
     partition.starts_with(folder)
 }
 
-/// One component of a partition's path, unescaped, and with empty text in place of a missing value.
+/// One component of a partition's path, unescaped. A missing value differs from all text, also from its own name.
 fn normalised(component: &str) -> Vec<u8> {
-    let escaped = match component.strip_suffix(NO_VALUE) {
-        Some(column) if column.ends_with('=') => column,
-        _ => component,
-    };
-    percent_decode_str(escaped).collect()
+    match component.strip_suffix(NO_VALUE) {
+        Some(column) if column.ends_with('=') => percent_decode_str(column).chain([MISSING]).collect(),
+        _ => percent_decode_str(component).collect(),
+    }
 }
 
 /// The parts that a manifest lists, by their paths below the output.
