@@ -60,8 +60,8 @@ def test_a_table_keeps_its_types_and_gains_columns(place: str) -> None:
     add(table, [{"cost": Decimal("2.5"), "tags": [], "note": None, "price": 2, "n": 2}])
     add(table, pa.table({"n": pa.array([3], pa.int8()), "note": pa.array(["b"], pa.large_string())}))
     assert [pq.read_schema(path) for path in Path(table).glob("part-*")] == [schema] * 3
-    rows = add(table, [{"n": 4, "new": date(2027, 1, 1), "at": {"y": "z"}, "later": True}]).output.collect()
-    assert rows[1] == {**dict.fromkeys(first), "n": 2, "price": 2.0, "tags": [], "cost": Decimal("2.50")}
+    rows = add(table, [{"n": 4, "new": date(2027, 1, 1), "at": {"y": "z"}, "later": True}], new_columns=True).output.collect()
+    assert rows[1] == {**dict.fromkeys(first), "n": 2, "price": 2.0, "tags": [], "cost": Decimal("2.50"), "new": None}
     assert rows[3] == {**dict.fromkeys(first), "n": 4, "new": date(2027, 1, 1), "at": {"x": None, "y": "z"}, "later": True}
     with pytest.raises(gm.JobError, match="column (new|later)"):
         add(table, [{"n": 5, "new": "soon", "later": 1}])
@@ -73,7 +73,7 @@ def test_a_table_keeps_its_types_and_gains_columns(place: str) -> None:
         ({"day": 1.5}, {}, "column day names its folders"),
         ({"n": "one"}, {}, "column n "),
         ({"day": "monday"}, {}, "column day "),
-        ({"at": {"x": 0.5}}, {}, "column at.x has integers that a float cannot hold"),
+        ({"at": {"x": 0.5}}, {}, "column at.x has floats, and an integer that a float cannot hold"),
         ({}, {"format_": "csv"}, "it has parquet partitioned by day, but the job writes csv partitioned by day"),
         ({}, {"partition_by": None}, "but the job writes parquet without partitions"),
         ({"day": 7}, {}, "its folder day=7 is the output of another job"),
@@ -183,7 +183,7 @@ def test_the_command_line_adds_too(store: Path, monkeypatch: pytest.MonkeyPatch,
 def test_csv_keeps_the_order_of_its_columns() -> None:
     gm.from_list([{"a": 1, "b": 2}]).write_csv("table", compress="zstd")
     for row in {"b": 4, "a": 3}, {"c": 6, "b": 5}:
-        add("table", [row], "csv")
+        add("table", [row], "csv", new_columns=["c"])
     assert succeeds("cat", "table") == "a,b,c\n1,2,\n3,4,\n,5,6\n"
 
 

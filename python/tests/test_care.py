@@ -1,4 +1,4 @@
-"""The ordinary care of a nightly table: corrected and moved inputs, rebuilds, compaction, dropped days and wider types."""
+"""The ordinary care of a nightly table: corrected and moved inputs, rebuilds, compaction and dropped days."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ import json
 import os
 import shutil
 import tarfile
-from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
@@ -128,7 +127,7 @@ def test_a_quiet_night_calls_no_function(place: str) -> None:
 
     logs = gm.read_json(f"{place}/logs")
     other = gm.from_list([{"day": 1, "n": 9}]).map(lambda row: gm.counter("paid", "calls") or row)
-    result = logs.union(other).write_parquet(table, partition_by="day", append=True, only_new=logs)
+    result = logs.union(other).write_parquet(table, partition_by="day", append=True, only_new=logs, per_run=True)
     assert (result.counters, gm.Table(table).state().version) == ({}, 2)
 
     with pytest.raises(gm.JobError, match="lgos"):
@@ -153,12 +152,12 @@ def test_compaction_keeps_all_rows_in_order(place: str, format_: str, compress: 
     assert succeeds("cat", table)
 
 
-def test_compaction_keeps_large_files_and_different_headers_apart() -> None:
+def test_compaction_leaves_large_files() -> None:
     for row in {"a": 1}, {"a": 2}, {"a": 3, "b": 4}, {"a": 5, "b": 6}, {"a": "x" * 1000}:
         gm.from_list([row]).write_csv("table", append=True)
     for _ in range(2):
         gm.Table("table").compact(max_file_size=1000)
-    assert [path.read_text()[:12] for path in sorted(Path("table").glob("part-*"))] == ["a,b\nxxxxxxxx", "a\n1\n2\n", "a,b\n3,4\n5,6\n"]
+    assert [path.read_text()[:12] for path in sorted(Path("table").glob("part-*"))] == ["a,b\nxxxxxxxx", "a,b\n1,\n2,\n3,"]
     assert gm.Table("table").state().version == 6
 
 
@@ -207,30 +206,6 @@ def test_a_dropped_day_stays_dropped(place: str) -> None:
     assert numbers(table) == [row["n"] for row in night(place, overwrite=True, dropped="skip").output] == [3]
     night(place, overwrite=True, dropped="restore")
     assert numbers(table) == [1, 2, 3]
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    "first, later, widened",
-    [
-        (pa.array([5]), pa.array([5.5]), pa.float64()),
-        (pa.array([5], pa.int32()), pa.array([2**40]), pa.int64()),
-        (pa.array([0.5], pa.float32()), pa.array([0.1]), pa.float64()),
-        (pa.array([[5]]), pa.array([[5.5]]), pa.list_(pa.float64())),
-        (pa.array([Decimal("1.5")]), pa.array([Decimal("10.25")]), None),
-    ],
-)
-def test_a_column_widens(place: str, first: pa.Array, later: pa.Array, widened: pa.DataType | None) -> None:
-    table = f"{place}/table"
-    for day, prices in enumerate([first, later, first]):
-        gm.from_list(pa.table({"day": [day], "price": prices})).write_parquet(table, partition_by="day", append=True)
-    expected = [*first.to_pylist(), *later.to_pylist(), *first.to_pylist()]
-    assert [row["price"] for row in gm.read_parquet(table)] == gm.read_parquet(table).to_arrow()["price"].to_pylist() == expected
-
-    gm.Table(table).compact()
-    (stored_type,) = {pq.read_schema(path).field("price").type for path in Path(table).glob("*/part-*")}
-    assert widened in (None, stored_type)
-    assert pq.read_table(table)["price"].to_pylist() == expected
 
 
 def test_a_partition_is_not_replaced_under_another_spelling() -> None:

@@ -5,7 +5,8 @@
 //! and Parquet files. `stored` defines the format of these records. `columns` is the pass that determines their schema.
 //! `parts` is the pass that converts each part, and uses `table` to write each file. `folders` splits a part for
 //! `--partition-by`, and `bounds` splits it at the file size limits. `trail` releases what was read of a part.
-//! `merge` writes the parts of a table that is compacted.
+//! `renames` compares the columns with those of a table that the job appends to. `merge` writes the parts of a table
+//! that is compacted.
 
 #![warn(missing_docs)]
 
@@ -15,8 +16,10 @@ mod encoder;
 mod folders;
 mod glimpse;
 mod merge;
+mod origins;
 mod parts;
 mod print;
+mod renames;
 mod stored;
 mod table;
 mod trail;
@@ -38,6 +41,7 @@ use bounds::Bounds;
 pub use encoder::Encoder;
 pub use glimpse::Glimpse;
 pub(crate) use merge::{CareFlags, CareJob};
+pub(crate) use origins::Trailer;
 pub use print::{Printer, read_header};
 
 // Not a doc comment: clap would use that as the app's help.
@@ -81,6 +85,11 @@ pub(crate) struct TableFlags {
     #[arg(id = "rows.max-file-size", long = "max-file-size", value_name = "SIZE", requires = "rows.format")]
     #[arg(help_heading = "Output")]
     pub(crate) max_file_size: Option<Size>,
+    /// Take the column NAME, or any column, for a new one even if the rows lack another column of the table; by default
+    /// the job fails, since that one may have been renamed
+    #[arg(id = "rows.new-columns", long = "new-columns", value_name = "NAME", requires = "rows.format")]
+    #[arg(help_heading = "Output", num_args = 0..=1, require_equals = true, default_missing_value = renames::ANY_COLUMN)]
+    pub(crate) new_columns: Vec<String>,
     // The schema of the existing table, if a local job appends to one. No flag sets it.
     #[arg(skip)]
     pub(crate) schema: Schema,
@@ -176,7 +185,13 @@ impl RowFlags {
                 if format == OutputFormat::Parquet {
                     parquet::check_feature()?;
                 }
-                Ok(Box::new(Converted { inner, format, flags: self.clone(), build: build.clone() }))
+                Ok(Box::new(Converted {
+                    inner,
+                    format,
+                    flags: self.clone(),
+                    build: build.clone(),
+                    traces_inputs: false,
+                }))
             }
         }
     }
@@ -210,6 +225,7 @@ struct Converted {
     format: OutputFormat,
     flags: RowFlags,
     build: Build,
+    traces_inputs: bool,
 }
 
 impl Converted {
@@ -222,7 +238,8 @@ impl Converted {
         let flags = self.flags.clone();
         let build = self.build.clone();
         let job = Box::new(move |pass: &Pass| flags.job(Some(pass.clone()), &build));
-        Ok(Steps { graph: graph.with_conversion(self.format), job, flags: inner_flags })
+        let steps = Steps { graph: graph.with_conversion(self.format), job, flags: inner_flags };
+        Ok(if self.traces_inputs { steps.tracing_inputs() } else { steps })
     }
 }
 
@@ -256,6 +273,10 @@ impl Job for Converted {
 
     fn keep_schema(&mut self, schema: &Schema) {
         self.flags.table.schema = schema.clone();
+    }
+
+    fn trace_inputs(&mut self) {
+        self.traces_inputs = true;
     }
 
     fn attempts(&self) -> Option<u32> {

@@ -5,8 +5,9 @@ use std::io;
 use std::sync::{Arc, Mutex};
 
 use super::bounds::Rest;
+use super::origins::Tracer;
 use super::table::{Rows, Stored, Table, add_columns, open};
-use super::{TableFlags, folders};
+use super::{TableFlags, folders, renames};
 use crate::codec::Encoder;
 use crate::error::Error;
 use crate::exec::in_order;
@@ -19,6 +20,7 @@ use crate::job::tasks::Tasks;
 use crate::job::{Context, Job, Options, Phase, Plan, Report, Target};
 use crate::output::side_files::{OnScratch, SideFiles};
 use crate::pipeline::Finished;
+use crate::row::columns::Columns;
 use crate::row::parquet::Layout;
 use crate::row::schema::WITH_TYPES;
 use crate::row::{OutputFormat, Value};
@@ -32,8 +34,6 @@ const WRITER_BYTES: u64 = 160 << 20;
 
 /// Position of the stored rows among the datasets that the pass reads.
 const ROWS_DATASET: usize = 0;
-
-const EMPTY_TEXT: &str = "empty text has no folder of its own, as in Spark; other tools read it as a missing value";
 
 /// The job of the pass.
 pub(super) struct Parts {
@@ -60,8 +60,19 @@ impl Parts {
         // As in Hive, Parquet files omit the partition columns, whose values are in the folder names. CSV and JSON
         // files keep these columns, because many of their readers ignore folder names.
         let omitted_columns = if self.format == OutputFormat::Parquet { &self.flags.partition_by[..] } else { &[] };
+
+        // The job's columns are in the last part, unless it writes JSON. On a cluster, those of a table that it appends
+        // to come first.
+        let own_count = if self.format == OutputFormat::Jsonl { 0 } else { 1 };
+        let (table_parts, own_parts) = parts.split_at(parts.len().saturating_sub(own_count));
         let mut all_columns = self.flags.schema.to_columns();
-        add_columns(&mut all_columns, parts, context)?;
+        add_columns(&mut all_columns, table_parts, context)?;
+        let keeps_types = !all_columns.fields.all.is_empty();
+
+        let mut own_columns = Columns::default();
+        add_columns(&mut own_columns, own_parts, context)?;
+        renames::check(&all_columns, &own_columns, self.format, &self.flags.new_columns)?;
+        all_columns.merge(&own_columns);
 
         let is_empty = all_columns.are_of_empty_batch();
         let folder_names = if is_empty { &[] } else { omitted_columns };
@@ -89,10 +100,7 @@ impl Parts {
             is_empty,
             omitted_columns,
             folder_layout,
-            // The dataset of columns normally has one part. A second part means that a cluster job appends to a table:
-            // it holds that table's columns.
-            keeps_types: !self.flags.schema.is_empty() || parts.len() > 1,
-            empty_text_note: std::sync::Once::new(),
+            keeps_types,
             compress,
             escapes_formulas,
             bounds: self.flags.bounds(),
@@ -110,6 +118,30 @@ impl Parts {
         rows: &[Stored<'_>],
         files: &dyn SideFiles,
     ) -> Result<(), Error> {
+        let [stored @ (name, _)] = rows else { return self.add_files(number, has_rows, table, rows, files, None) };
+        let (part, tracer) = Tracer::of(open(stored)?, files);
+        let rows: [Stored<'_>; 1] = [(name.clone(), Box::new(move || Ok(part.clone())))];
+        let Some(tracer) = tracer else { return self.add_files(number, has_rows, table, &rows, files, None) };
+
+        self.add_files(number, has_rows, table, &rows, &tracer, Some(&tracer))?;
+        tracer.finish(number)
+    }
+
+    fn add_files(
+        &self,
+        number: usize,
+        has_rows: bool,
+        table: &Table<'_>,
+        rows: &[Stored<'_>],
+        files: &dyn SideFiles,
+        tracer: Option<&Tracer<'_>>,
+    ) -> Result<(), Error> {
+        if self.format == OutputFormat::Jsonl && table.keeps_types {
+            for stored in rows {
+                renames::check_first_rows(&table.columns, open(stored)?.bytes(), &self.flags.new_columns)?;
+            }
+        }
+
         let output_has_rows = has_rows && !table.is_empty;
         let is_partitioned = output_has_rows && !self.flags.partition_by.is_empty();
         if !is_partitioned && !table.bounds.are_set() {
@@ -128,13 +160,11 @@ impl Parts {
                 [(String::new(), vec![whole_part])].into()
             };
 
-            for (folder, mut ranges) in folders {
-                // Only empty text gives a file name a suffix, which follows the last slash.
-                let has_empty_text = is_partitioned && !folder.ends_with('/');
-                if has_empty_text && !table.omitted_columns.is_empty() {
-                    table.empty_text_note.call_once(|| table.context.observer.note(EMPTY_TEXT));
-                }
+            if is_partitioned && let Some(tracer) = tracer {
+                tracer.divide(part.bytes(), &folders);
+            }
 
+            for (folder, mut ranges) in folders {
                 let mut ranges = &mut ranges[..];
                 let mut skipped = 0;
                 for n in 0.. {
@@ -163,9 +193,7 @@ impl Parts {
     ) -> Result<Option<Rest>, Error> {
         let codec = if self.format == OutputFormat::Parquet { None } else { table.compress };
         let ending = codec.map(|codec| format!(".{}", codec.extension())).unwrap_or_default();
-        let folder_len = folder.rfind('/').map_or(0, |slash| slash + 1);
-        let (folder, suffix) = folder.split_at(folder_len);
-        let name = format!("{folder}part-{stem}{suffix}.{}{ending}", self.format.name());
+        let name = format!("{folder}part-{stem}.{}{ending}", self.format.name());
 
         let mut failed = None;
         let mut rest = None;

@@ -66,6 +66,8 @@ advice! {
     ReplacePartition => "to replace a partition, write to its table with --partition-by and --replace-partitions",
     ResubmitOrOverwrite => "submit the job again with another output, or with --overwrite",
     WaitOrOverwrite => "wait for that job, or run it again with --overwrite",
+    AllowEmpty => "if that is meant, add --allow-empty",
+    AllowFailures => "if that is meant, pass max_failures=1 with the function",
     UseSnappy => "use zstd or gzip, or leave --compress out for Snappy",
 
     // Tables.
@@ -83,7 +85,15 @@ advice! {
         "add --changed redo if it now has their rows in other parts, or --changed accept if all of its other \
          parts are new",
     SayIfMoved => "add --moved yes if these inputs were moved or copied, or --moved no to add them again",
+    SayIfAdded =>
+        "rebuild it with --overwrite and --only-new, or add --already-added yes if it has the rows of all these files, \
+         or --already-added no if it has none",
+    RestoreOrDropDeleted => "bring back what is gone, or add --deleted drop",
+    RebuildOrPerRun =>
+        "use --overwrite to compute the table from all files, or add --per-run if that is meant for the new files of \
+         each run alone",
     CompareFiles => "add --moved yes to compare the files",
+    RenameOrNameNew => "if it was renamed, give it its earlier name; otherwise name what is new with --new-columns=NAME",
     SkipOrRestore => "add --dropped skip to leave it out, or --dropped restore",
     DropOrRestore => "drop it again, or use --dropped restore",
     ReadOrDrop => "read them too, or if they are gone, drop that partition and add --dropped restore",

@@ -51,6 +51,8 @@ WORDS = {
     ),
     "resubmit_or_overwrite": "run the job again with another output, or with overwrite=True",
     "wait_or_overwrite": "wait for that job, or run it again with overwrite=True",
+    "allow_empty": "if that is meant, write with allow_empty=True",
+    "allow_failures": "if that is meant, pass max_failures=1 with the function",
     "use_snappy": "use zstd or gzip, or leave compress out for Snappy",
     # Tables.
     "rebuild": "rebuild it with overwrite=True and only_new=True",
@@ -73,7 +75,20 @@ WORDS = {
     "say_if_moved": (
         "add moved=True if these inputs were moved or copied, or moved=False to add them again"
     ),
+    "say_if_added": (
+        "rebuild it with overwrite=True and only_new=True, or add already_added=True if it has the"
+        " rows of all these files, or already_added=False if it has none"
+    ),
+    "restore_or_drop_deleted": 'bring back what is gone, or add deleted="drop"',
+    "rebuild_or_per_run": (
+        "use overwrite=True to compute the table from all files, or add per_run=True if that is"
+        " meant for the new files of each run alone"
+    ),
     "compare_files": "add moved=True to compare the files",
+    "rename_or_name_new": (
+        "if it was renamed, give it its earlier name; otherwise name what is new with "
+        "new_columns=[...]"
+    ),
     "skip_or_restore": 'add dropped="skip" to leave it out, or dropped="restore"',
     "drop_or_restore": 'drop it again, or use dropped="restore"',
     "read_or_drop": (

@@ -10,7 +10,7 @@ from gristmill._client import tables
 from gristmill._client.errors import OutputExistsError
 from gristmill._client.paths import located
 from gristmill._client.places import Place
-from gristmill._dataset.arguments import at_least
+from gristmill._dataset.arguments import at_least, column_names
 from gristmill._dataset.base import Base
 from gristmill._dataset.keywords import Keywords
 from gristmill._plan.graph import Files
@@ -34,6 +34,8 @@ CHOICES: dict[str, dict[object, str]] = {
     "changed": {"accept": "accept", "redo": "redo"},
     "moved": {True: "yes", False: "no"},
     "dropped": {"skip": "skip", "restore": "restore"},
+    "deleted": {"drop": "drop"},
+    "already_added": {True: "yes", False: "no"},
 }
 
 
@@ -85,6 +87,34 @@ class WriteOptions(TypedDict, total=False):
 
     By default new rows are added, and a job that would bring old ones back fails.
     """
+    deleted: Literal["drop"] | None
+    """With `only_new` and `overwrite`: "drop" lets a rebuild lose the rows of deleted inputs.
+
+    By default the job fails.
+    """
+    already_added: bool | None
+    """With `only_new`, for an output with rows whose inputs were not recorded: whether it already
+    has the rows of these files.
+
+    True records them without reading them, and False adds them. By default the job fails.
+    """
+    per_run: bool
+    """With `only_new`: whether `distinct`, totals, groups and joins are meant for the new files of
+    each run alone.
+
+    By default a job fails if its table would differ from that of one job over all files.
+    """
+    new_columns: bool | str | Sequence[str]
+    """The columns that are new although the rows lack another column of the output, or True for
+    all. A field of a struct is named as in "user.city".
+
+    By default such a job fails, since the column may have been renamed. Not for `write_text`.
+    """
+    allow_empty: bool
+    """Whether an input without records may replace the rows of the output.
+
+    By default the job fails, and they stay.
+    """
     max_file_rows: int | None
     """Maximum rows per file. Not for `write_text`."""
     max_file_size: int | str | None
@@ -94,8 +124,9 @@ class WriteOptions(TypedDict, total=False):
     """
 
 
-takes_table_options = Keywords(WriteOptions, dict.fromkeys((*MODES, "only_new"), False))
-takes_text_options = takes_table_options.without("max_file_rows", "max_file_size")
+SWITCHES = (*MODES, "only_new", "per_run", "new_columns", "allow_empty")
+takes_table_options = Keywords(WriteOptions, dict.fromkeys(SWITCHES, False))
+takes_text_options = takes_table_options.without("new_columns", "max_file_rows", "max_file_size")
 
 
 def flags_of(options: WriteOptions, format_: str | None, is_partitioned: bool) -> dict[str, object]:
@@ -117,6 +148,13 @@ def flags_of(options: WriteOptions, format_: str | None, is_partitioned: bool) -
     has_only_new = only_new is not False
     if has_only_new and not modes:
         raise ValueError("only_new needs append=True, overwrite=True or replace_partitions=True")
+
+    if flags.get("per_run") and not has_only_new:
+        raise ValueError("per_run needs only_new")
+
+    new_columns = flags.get("new_columns") or False
+    if not isinstance(new_columns, (bool, str)):
+        flags["new_columns"] = column_names(new_columns)
 
     for name, values in CHOICES.items():
         value = flags.get(name)
