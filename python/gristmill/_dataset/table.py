@@ -137,6 +137,27 @@ class Table:
         if partitions:
             self._take_care(places.flags(drop=partitions))
 
+    @without_our_frames
+    def drop_inputs(self, *paths: Path) -> None:
+        """Deletes the rows that came from input files, in one commit. The table does not add these
+        files again.
+
+        Args:
+            *paths: Files that a job with `only_new` has added. They need not exist any more. The
+                end of a path is enough, if only one input has it.
+
+        Examples:
+            >>> from pathlib import Path
+            >>> for name, sold in [("monday.json", 5), ("tuesday.json", 6)]:
+            ...     _ = Path(name).write_text(f'{{"sold": {sold}}}')
+            >>> _ = gm.read_json("*day.json").write_parquet("sales", append=True, only_new=True)
+            >>> gm.Table("sales").drop_inputs("monday.json")
+            >>> gm.read_parquet("sales").collect()
+            [{'sold': 6}]
+        """
+        if paths:
+            self._take_care(places.flags(drop_input=[os.fspath(path) for path in paths]))
+
     def _take_care(self, care_flags: list[str]) -> None:
         places.refuse_nesting()
         place = places.current()
