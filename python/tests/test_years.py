@@ -1,6 +1,7 @@
-"""Random histories of two tables, of which one feeds the other. After each step, DuckDB compares both with their inputs.
+"""Random histories of two tables, of which one feeds the other. After each night, they must equal a plain recomputation.
 
-GRISTMILL_HISTORIES sets the number of histories for each place.
+Input files arrive with late rows and new columns, and are corrected, renamed, moved, compressed and deleted. Some nights
+fail. GRISTMILL_HISTORIES sets the number of histories for each place.
 """
 
 from __future__ import annotations
@@ -10,185 +11,250 @@ import json
 import os
 import random
 import shutil
-import subprocess
-import time
 from pathlib import Path
-from typing import Iterator
+from typing import Any, Callable
 
+import gristmill as gm
 import pytest
-from conftest import PROGRAM, chance_for, command, node, succeeds, wait_until
+from conftest import chance_for, choose
+from other_tools import Row
 from servers import needs_minio
 from test_nights import bucket
+from years.logs import Export, Logs
+from years.reading import check_table, comparable
+from years.writers import SKIPPED, Commands, Job, RefusedError, Script
 
 pytestmark = [pytest.mark.one_version, pytest.mark.slow]
-HISTORIES = int(os.environ.get("GRISTMILL_HISTORIES", 1))
-STEPS = 30 if "GRISTMILL_HISTORIES" in os.environ else 10
-DAYS = 4
-ANSWERS = ["--only-new", "--changed=redo"]
-ROWS = ["--input-format=json", "--output-format=parquet", "--quiet"]
+HISTORIES = int(os.environ.get("GRISTMILL_HISTORIES", 2))
+NIGHTS = 12 if "GRISTMILL_HISTORIES" in os.environ else 6
 
 
 class Owner:
-    """Runs the commands of a project that has the folders `logs`, `sales` and `next`."""
+    """Runs the jobs of a project that has the folders `logs`, `sales` and `next`."""
 
-    def __init__(self, chance: random.Random, name: str, store: str, cluster: list[str]) -> None:
-        """The tables are below `store`, which is a bucket or empty. `cluster` has the flags that name one."""
+    def __init__(self, chance: random.Random, writer: Script | Commands, home: str, place: str) -> None:
         self.chance = chance
-        self.home = name
-        self.store = store
-        self.cluster = cluster
-        self.rows_written = 0
+        self.writer = writer
+        self.home = home
+        self.place = place
+        self.format = chance.choice(["parquet", "parquet", "parquet", "csv", "jsonl"])
+        self.is_partitioned = chance.random() < 0.7
+        self.logs = Logs(chance, f"{home}/logs")
         self.dropped: set[int] = set()
-        self.seconds = 0.1
-
-        # Of a copied folder, some file must be as it was.
-        os.makedirs(f"{name}/logs")
-        Path(f"{name}/logs/first.json").write_text(json.dumps({"day": DAYS, "n": -1, "price": 5}) + "\n")
+        # The options that the next night needs.
+        self.answers: dict[str, Any] = {}
+        # What `sales` had after the latest good job.
+        self.rows: list[Row] = []
 
     def table(self, name: str) -> str:
-        return f"{self.store}{self.home}/{name}"
+        return f"s3://lake/{self.home}/{name}" if self.place == "bucket" else f"{self.home}/{name}"
 
-    def night(self, mode: str = "--append") -> list[str]:
-        choices = [mode, *ANSWERS, "--moved=yes", "--dropped=skip", "--partition-by=day"]
-        return ["run", "sort", f"{self.home}/logs", "-o", self.table("sales"), *ROWS, *choices, *self.cluster]
+    def job(self, mode: str = "append", inputs: list[str] | None = None, **options: Any) -> Job:
+        options = {mode: True, **self.answers, **options}
+        if self.is_partitioned:
+            options.update(partition_by="day", dropped="skip")
+        return Job(inputs or [self.logs.folder], self.table("sales"), self.format, options)
 
-    def follow(self, mode: str = "--append") -> list[str]:
-        return ["run", "sort", self.table("sales"), "-o", self.table("next"), *ROWS, mode, *ANSWERS, *self.cluster]
+    def recompute(self, exports: list[Export]) -> list[Row]:
+        rows = [row for export in exports for row in export.rows if row["day"] not in self.dropped]
+        return self.writer.recompute(rows)
 
-    def care(self, verb: str, table: str, *more: str) -> list[str]:
-        return ["table", verb, self.table(table), *more, *self.cluster]
+    def check(self) -> None:
+        self.rows = self.recompute(self.logs.exports())
+        check_table(self.table("sales"), self.format, self.rows)
 
-    def finish(self, words: list[str]) -> None:
-        """Runs a command to its end. On a cluster, the job of a killed command may still hold the table."""
+    def check_refused(self, job: Job, why: str = "") -> None:
+        with pytest.raises(RefusedError, match=why or None):
+            self.writer.write(job)
+        check_table(self.table("sales"), self.format, self.rows)
 
-        def has_run() -> bool:
-            done = command(*words)
-            assert done.returncode == 0 or (self.cluster and "overlaps with" in done.stderr), done.stderr
-            return done.returncode == 0
+    def take(self, steps: list[tuple[int, Callable[..., object]]], *arguments: object) -> None:
+        """Takes one of these steps, by their weights."""
+        (step,) = self.chance.choices([step for _, step in steps], [weight for weight, _ in steps])
+        print(step.__name__, *arguments)
+        step(*arguments)
 
-        started = time.monotonic()
-        wait_until(has_run)
-        self.seconds = min(time.monotonic() - started, 1)
+    # What happens to the files.
 
-    def run(self, words: list[str]) -> None:
-        """Runs a command. Sometimes it is first killed, or meets a second writer."""
-        if self.chance.random() < 0.3:
-            rival = self.chance.choice([words, self.night(), self.care("compact", "sales")])
-            writers = [subprocess.Popen([PROGRAM, *command], stderr=subprocess.DEVNULL) for command in (words, rival)]
-            time.sleep(self.chance.uniform(0, 1.5 * self.seconds))
-            writers[0].kill()
-            for writer in writers:
-                writer.wait()
-        self.finish(words)
+    def correct(self, export: Export) -> None:
+        self.logs.correct(export)
+        self.answers["changed"] = "redo"
 
-    def write(self, name: str) -> None:
-        lines = []
-        for _ in range(self.chance.randrange(4)):
-            self.rows_written += 1
-            price = 5.5 if self.chance.random() < 0.1 else 5
-            lines.append(json.dumps({"day": self.chance.randrange(DAYS), "n": self.rows_written, "price": price}) + "\n")
-        Path(f"{self.home}/logs/{name}.json").write_text("".join(lines))
+    def change_files(self) -> None:
+        logs = self.logs
+        changes = [(4, self.correct), (2, logs.rename), (1, logs.move), (2, logs.compress), (1, logs.rotate), (3, logs.delete)]
+        added = [export for export in logs.present if export.is_added]
+        for export in self.chance.sample(added, min(len(added), self.chance.randrange(3))):
+            self.take([*changes, (1, logs.touch)], export)
+
+        for _ in range(self.chance.randrange(3)):
+            print("arrive", logs.arrive())
 
     def relocate(self) -> None:
         """Moves or copies the project. A table in a bucket stays."""
-        if self.store:
+        if self.place == "bucket":
             return
 
         moved = self.home + "m"
-        if self.chance.random() < 0.5 and not self.cluster:
+        if self.chance.random() < 0.5 and self.place == "folder":
             os.rename(self.home, moved)
         else:
             shutil.copytree(self.home, moved, copy_function=shutil.copyfile)
+            self.answers["moved"] = True
         self.home = moved
+        self.logs.folder = f"{moved}/logs"
+
+    # Nights that must fail, and leave no trace.
+
+    def suffer_outage(self) -> None:
+        if not isinstance(self.writer, Script):
+            return
+
+        if self.logs.present and self.chance.random() < 0.5:
+            self.correct(self.chance.choice(self.logs.present))
+        else:
+            self.logs.arrive(least_rows=1)
+        self.writer.is_service_down = True
+        self.check_refused(self.chance.choice([self.job(), self.job("overwrite", deleted="drop")]))
+        self.writer.is_service_down = False
+
+    def get_unreadable_export(self) -> None:
+        export = self.logs.arrive()
+        self.logs.write_text(export, "<html>\nBad Gateway\n</html>\n")
+        self.check_refused(self.job())
+        self.logs.write(export)
+
+    def get_empty_export(self) -> None:
+        exports = [export for export in self.logs.present if self.recompute([export])]
+        if not exports:
+            return
+
+        export = self.chance.choice(exports)
+        self.logs.write_text(export, "")
+        inputs = [str(self.logs.path_of(export))]
+        rebuild = self.job("overwrite", inputs, deleted="drop")
+        # A sort would read the other files of that night too, so its input would not be empty.
+        self.check_refused(self.chance.choice([rebuild, self.job(changed="redo")]) if isinstance(self.writer, Script) else rebuild)
+        self.logs.write(export)
+
+    def get_renamed_column(self) -> None:
+        export = self.logs.arrive()
+        self.logs.write_text(export, json.dumps({"n": 1, "day": 0, "Price": 5}) + "\n")
+        self.check_refused(self.job(), "'price'.*'Price'")
+        self.logs.write(export)
+
+    # The care of the table.
+
+    def compact(self) -> None:
+        self.writer.compact(self.table("sales"))
 
     def drop_a_day(self) -> None:
-        state = json.loads(succeeds(*self.care("show", "sales", "-o", "json")))
-        days = [int(partition["name"].partition("=")[2]) for partition in state["partitions"]]
-        day = self.chance.choice(days)
-        if day != DAYS:
-            self.run(self.care("drop", "sales", f"day={day}"))
+        days = sorted({row["day"] for row in self.rows} - {0})
+        if self.is_partitioned and days:
+            day = self.chance.choice(days)
+            self.writer.drop(self.table("sales"), f"day={day}")
             self.dropped.add(day)
 
-    def take_step(self, number: int) -> None:
-        earlier = self.chance.choice(sorted(os.listdir(f"{self.home}/logs")))
-        steps = [
-            (6, lambda: self.write(str(number))),
-            (3, lambda: self.write(earlier[:-5].replace("first", "second"))),
-            (1, lambda: os.utime(f"{self.home}/logs/{earlier}")),
-            (1, lambda: None),
-            (1, self.relocate),
-            (1, self.drop_a_day),
-            (1, lambda: self.run(self.night("--overwrite"))),
-            (1, lambda: self.run(self.night("--replace-partitions"))),
-            (1, lambda: self.run(self.follow("--overwrite"))),
-            (2, lambda: self.run(self.care("compact", "sales"))),
-            (1, lambda: self.run(self.care("compact", "next"))),
-        ]
-        (step,) = self.chance.choices([step for _, step in steps], [weight for weight, _ in steps])
-        step()
+    def drop_an_input(self) -> None:
+        exports = [export for export in self.logs.deleted if export.rows]
+        if isinstance(self.writer, Script) and exports:
+            export = self.chance.choice(exports)
+            gm.Table(self.table("sales")).drop_inputs(f"logs/{export.name}")
+            self.logs.deleted.remove(export)
 
-    def catch_up(self) -> None:
-        self.run(self.night())
+    def rebuild(self) -> None:
+        if self.recompute(self.logs.deleted):
+            self.check_refused(self.job("overwrite"), "deleted")
+
+        job = self.job("overwrite", deleted="drop" if self.logs.deleted else None)
+        self.writer.write(job, rival=job)
+        self.logs.deleted.clear()
+
+    def replace_days(self) -> None:
+        """Writes the days of one file again, of which other files have rows too."""
+        exports = [export for export in self.logs.present if self.recompute([export])]
+        if not self.is_partitioned or not exports:
+            return
+
+        export = self.chance.choice(exports)
+        job = self.job("replace_partitions", [str(self.logs.path_of(export))])
+        try:
+            self.writer.write(job, rival=self.job())
+        except RefusedError:
+            # After a sort, the table cannot tell this file's rows from those of other files.
+            assert isinstance(self.writer, Commands)
+
+    def rest(self) -> None:
+        pass
+
+    # Ordinary nights.
+
+    def add_new_files(self) -> None:
+        inputs = [self.logs.folder]
+        if self.chance.random() < 0.1:
+            inputs.append(f"{self.logs.folder}/*.json")
+
+        job = self.job(inputs=inputs)
+        try:
+            self.writer.write(job, rival=job)
+        except RefusedError:
+            # After a sort, a correction needs the other files of its night.
+            if not (isinstance(self.writer, Commands) and self.logs.deleted and "changed" in self.answers):
+                raise
+            self.writer.write(self.job("overwrite", deleted="drop"))
+            self.logs.deleted.clear()
+
+        unread = [export for export in self.logs.exports() if not export.is_added]
+        if isinstance(self.writer, Script):
+            assert self.writer.calls == sum(len(export.rows) for export in unread)
+        for export in unread:
+            export.is_added = True
+        self.answers.clear()
+        self.check()
+
+    def follow(self) -> None:
+        if self.format != "parquet":
+            return
+
+        mode = "overwrite" if self.chance.random() < 0.1 else "append"
+        print("follow", mode)
+        job = Job([self.table("sales")], self.table("next"), self.format, {mode: True, "changed": "redo"}, reads_table=True)
+        self.writer.write(job, rival=job)
         if self.chance.random() < 0.2:
-            self.run(self.care("compact", "sales"))
-        self.run(self.follow())
+            self.writer.compact(job.table)
+        check_table(job.table, self.format, self.rows)
 
-    def files_of(self, table: str) -> str:
-        """A local folder with the files of a table, once no commit is pending."""
-        folder = self.table(table)
-        if self.store:
-            import pyarrow.fs
+    def live_a_day(self) -> None:
+        failures = [(1, self.suffer_outage), (1, self.get_unreadable_export), (1, self.get_empty_export), (1, self.get_renamed_column)]
+        care = [(3, self.compact), (1, self.drop_a_day), (1, self.rebuild), (2, self.replace_days), (1, self.relocate)]
+        self.take([*failures, *care, (1, self.drop_an_input), (3, self.rest)])
 
-            s3 = pyarrow.fs.S3FileSystem(endpoint_override=os.environ["AWS_ENDPOINT_URL"], region="us-east-1")
-            shutil.rmtree("download", ignore_errors=True)
-            os.mkdir("download")
-            for file in s3.get_file_info(pyarrow.fs.FileSelector(folder[len("s3://") :], recursive=True)):
-                if file.type == pyarrow.fs.FileType.File:
-                    path = Path("download", file.path.split(f"/{table}/", 1)[1])
-                    path.parent.mkdir(exist_ok=True)
-                    with s3.open_input_stream(file.path, compression=None) as content:
-                        path.write_bytes(content.read())
-            folder = "download"
-        return folder
-
-    def check(self) -> None:
-        import duckdb
-
-        logs = f"read_json('{self.home}/logs/*', format = 'newline_delimited', columns = {{day: bigint, n: bigint, price: double}})"
-        expected = [row for row in duckdb.sql(f"select n, day, price from {logs} order by n").fetchall() if row[1] not in self.dropped]
-        for table in ("sales", "next"):
-            folder = self.files_of(table)
-            files = [str(path) for path in Path(folder).rglob("*.parquet")]
-            listed = [f"{folder}/{part['name']}" for part in json.loads(Path(folder, "_SUCCESS").read_text())["parts"]]
-            # A killed writer's files stay until the next commit, and its intent says so.
-            is_pending = any(Path(folder).glob("_commits/*"))
-            query = f"select n, day, price from read_parquet({listed if is_pending else files}, union_by_name = true) order by n"
-            assert duckdb.sql(query).fetchall() == expected, table
+        self.change_files()
+        self.add_new_files()
+        if self.chance.random() < 0.4:
+            self.follow()
 
 
-@contextlib.contextmanager
-def cluster_flags(place: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[list[str]]:
-    if place == "cluster":
-        with node(Path.cwd(), "--store=files", "--no-login") as (_, address):
-            wait_until(lambda: "ready" in command("workers", f"--at={address}").stdout)
-            succeeds("context", "add", "years", address)
-            monkeypatch.chdir("files")
-            yield ["--context=years"]
-    elif place == "bucket":
-        with bucket(monkeypatch):
-            yield []
-    else:
-        yield []
-
-
+@pytest.mark.parametrize("history", range(HISTORIES))
 @pytest.mark.parametrize("place", ["folder", pytest.param("bucket", marks=needs_minio), "cluster"])
-def test_two_tables_equal_a_computation_from_scratch(place: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    with cluster_flags(place, monkeypatch) as cluster:
-        for history in range(HISTORIES):
-            owner = Owner(chance_for((place, history)), f"{history}-", "s3://lake/" if place == "bucket" else "", cluster)
-            owner.finish(owner.night())
-            owner.finish(owner.follow())
-            for number in range(STEPS):
-                owner.take_step(number)
-                owner.catch_up()
-                owner.check()
+def test_two_tables_equal_a_recomputation(place: str, history: int, request: pytest.FixtureRequest, tmp_path: Path) -> None:
+    chance = chance_for((place, history))
+    monkeypatch = request.getfixturevalue("monkeypatch")
+    jobs_run_in = chance.choice(["local", "in_process", "in_process"])
+    cluster = []
+    if place == "cluster":
+        monkeypatch.chdir(request.getfixturevalue("store"))
+        jobs_run_in = "cluster"
+        cluster = ["--context=test"]
+
+    writer = Commands(chance, cluster) if history % 3 == 1 else Script()
+    with bucket(monkeypatch) if place == "bucket" else contextlib.nullcontext(), choose(jobs_run_in, request, skip_bad_records=SKIPPED):
+        owner = Owner(chance, writer, f"ann/{tmp_path.name}/project", place)
+        owner.logs.arrive()
+        owner.add_new_files()
+        for _ in range(NIGHTS):
+            owner.live_a_day()
+
+        owner.follow()
+        read = {"parquet": gm.read_parquet, "csv": gm.read_csv, "jsonl": gm.read_json}[owner.format]
+        assert comparable(read(owner.table("sales")).collect()) == comparable(owner.rows)
