@@ -113,7 +113,7 @@ def test_other_tools_read_a_table_as_the_guide_says(tool: str) -> None:
     import duckdb
     import polars
 
-    read = eval(line_of(tool), {"duckdb": duckdb, "polars": polars, "pyarrow": pyarrow, "gm": gm})
+    read = eval(line_of(tool), {"duckdb": duckdb, "polars": polars, "pyarrow": pyarrow})
     assert sorted(pyarrow.table(read).to_pylist(), key=lambda row: row["day"]) == SALES
 
 
