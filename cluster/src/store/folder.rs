@@ -171,7 +171,7 @@ impl Folder {
             let root = self.root_for(name.as_str())?;
             let linked = beneath::create_above(&root, name.as_str()).and_then(|above| {
                 linkat(folder, from, &above, last, AtFlags::empty())?;
-                if self.sync { sync_folder(&above) } else { Ok(()) }
+                if self.sync { sync_folder(&above).and_then(|()| sync_partitions(&root, name)) } else { Ok(()) }
             });
             match linked {
                 Err(e) if e.kind() == ErrorKind::NotFound && exists_in(folder, from) => {}
@@ -251,6 +251,17 @@ fn sync_folder(folder: &OwnedFd) -> io::Result<()> {
     File::from(opened).sync_all()
 }
 
+/// Syncs the outer folders of a nested partition, as `year=2026` is of `year=2026/day=1/part-00000`. Publishing syncs
+/// only the output's own folder, before it deletes the parts that are replaced.
+fn sync_partitions(root: &OwnedFd, name: &Name) -> io::Result<()> {
+    let mut folder = beneath::folder_of(beneath::folder_of(name.as_str()));
+    while beneath::file_name(folder).contains('=') {
+        sync_folder(&beneath::at(root, folder, OFlags::PATH)?)?;
+        folder = beneath::folder_of(folder);
+    }
+    Ok(())
+}
+
 /// The names in a folder, except those that the file system uses for itself.
 fn names_in(folder: &OwnedFd) -> io::Result<Vec<String>> {
     let read = || -> io::Result<Vec<String>> {
@@ -301,7 +312,8 @@ fn meta_of(stat: &Stat) -> Meta {
     let version = format!("{:x}-{:x}-{:x}.{:x}", stat.st_ino, stat.st_size, stat.st_mtime, stat.st_mtime_nsec);
     let seconds = u64::try_from(stat.st_mtime).unwrap_or(0);
     let modified_ms = seconds.saturating_mul(1000) + stat.st_mtime_nsec / 1_000_000;
-    Meta { len: stat.st_size as u64, version: Version(version), modified_ms }
+    let changed_ns = (stat.st_ctime as i64).saturating_mul(1_000_000_000).saturating_add(stat.st_ctime_nsec as i64);
+    Meta { len: stat.st_size as u64, version: Version(version), modified_ms, changed_ns }
 }
 
 fn failed(action: &str, name: impl std::fmt::Display, e: io::Error) -> Error {

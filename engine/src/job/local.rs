@@ -14,7 +14,7 @@ use crate::input::Input;
 use crate::input::decode::ReadOptions;
 use crate::input::load::{Access, Sources};
 use crate::options::Options;
-use crate::output::commit::{BAD_RECORDS, Manifest, PartEntry, Pending, leftover, part_name};
+use crate::output::commit::{BAD_RECORDS, Manifest, PartEntry, Pending, note_on_leftover, part_name};
 use crate::output::in_order::InOrder;
 use crate::output::part::Part;
 use crate::output::side_files::{self, Content, MAX_FILES, SideFiles};
@@ -189,7 +189,7 @@ impl<'o> Output<'o> {
         }
 
         for (name, bytes) in files {
-            pending.write(&name, |file| file.write_all(&bytes), self.options.sync)?;
+            pending.write(&name, |file| file.write_all(&bytes))?;
         }
 
         let name = |n| part_name(n, self.options.compress);
@@ -210,9 +210,7 @@ impl<'o> Output<'o> {
 
         let manifest = Manifest::new(app, parts, report.counters.clone(), report.bad_records);
         pending.publish(&manifest, self.options.sync)?;
-        if let Some(old) = self.replaced.and_then(|path| leftover(&path)) {
-            let old = old.display();
-            let note = format!("the output is complete, but the replaced one cannot be removed: delete {old}");
+        if let Some(note) = self.replaced.and_then(|path| note_on_leftover(&path)) {
             context.observer.note(&note);
         }
         Ok(report)
@@ -231,7 +229,7 @@ impl SideFiles for Output<'_> {
             return Err(side_files::too_many());
         }
 
-        let written = pending.write(name, |file| content(file), self.options.sync);
+        let written = pending.write(name, |file| content(file));
         let part = written.map_err(|e| match e {
             Error::Write { source, .. } if source.kind() == io::ErrorKind::AlreadyExists => {
                 side_files::duplicate_name(name)

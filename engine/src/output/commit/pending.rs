@@ -1,8 +1,8 @@
 //! An output under construction: a hidden folder beside the target, published by one rename when it is complete.
 //!
-//! To overwrite an old output, the two folders are exchanged; then the old one is checked and removed. If the check
-//! finds that the old folder is not a job's output, the exchange is undone. A process has a [`Claim`] on its hidden
-//! folder. The next job for the same output cleans up after the processes that have died.
+//! To overwrite an old output, the new one is synced to disk and the two folders are exchanged; then the old one is
+//! checked and removed. If the check finds that the old folder is not a job's output, the exchange is undone. A process
+//! has a [`Claim`] on its hidden folder. The next job for the same output cleans up after the processes that have died.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -10,8 +10,9 @@ use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use super::durable::{sync_folder, sync_tree};
 use super::target::{check, is_replaceable, neighbours, plain};
-use super::{BAD_RECORDS, Manifest, PartEntry, SUCCESS, lock_output};
+use super::{BAD_RECORDS, Manifest, SUCCESS, lock_output};
 use crate::error::Error;
 use crate::file_system::{self, Ability, Claim, Entry, Wait};
 
@@ -24,6 +25,8 @@ pub(crate) struct Pending {
     target: PathBuf,
     overwrite: bool,
     published: bool,
+    /// Whether the hidden folder is complete and on disk.
+    is_durable: bool,
     claim: Claim,
     /// Dropped after the claim, whose lock file is in one of these folders.
     _parents: Parents,
@@ -39,7 +42,7 @@ impl Pending {
         let parents = Parents::make(&parent)?;
         let claim = parents.claim_folder(&prefix).map_err(Error::write("create a folder in", &parent))?;
 
-        let pending = Self { target, overwrite, published: false, claim, _parents: parents };
+        let pending = Self { target, overwrite, published: false, is_durable: false, claim, _parents: parents };
         pending.probe(Ability::RenameFolders)?;
         Ok(pending)
     }
@@ -68,7 +71,6 @@ impl Pending {
         &self,
         name: &str,
         content: impl FnOnce(&mut (dyn Write + Send)) -> io::Result<T>,
-        sync: bool,
     ) -> Result<T, Error> {
         let path = self.hidden().join(name);
         let write = || -> io::Result<T> {
@@ -77,11 +79,7 @@ impl Pending {
             }
 
             let mut file = File::create_new(&path)?;
-            let written = content(&mut file)?;
-            if sync {
-                file.sync_all()?;
-            }
-            Ok(written)
+            content(&mut file)
         };
         write().map_err(Error::write("write", self.target.join(name)))
     }
@@ -102,49 +100,57 @@ impl Pending {
         let inner = self.inner();
         let move_up = || {
             let manifest = Manifest::read(&inner)?;
-            let bad_records = super::bad_records(&inner)?;
             let entries: Vec<_> = fs::read_dir(&inner)?.collect::<io::Result<_>>()?;
             for entry in entries {
                 let name = entry.file_name();
-                let is_rewritten = name == SUCCESS || Path::new(BAD_RECORDS).starts_with(&name);
-                if !is_rewritten {
+                if name != SUCCESS {
                     fs::rename(entry.path(), self.hidden().join(name))?;
                 }
             }
-            fs::remove_dir_all(&inner).map(|()| (manifest, bad_records))
+            fs::remove_dir_all(&inner).map(|()| manifest)
         };
 
-        let (mut manifest, inner_bad_records) = move_up().map_err(Error::write("publish", &self.target))?;
-        manifest.bad_records += memchr::memchr_iter(b'\n', earlier).count() as u64;
-        let write_bad_records = |file: &mut (dyn Write + Send)| {
-            file.write_all(earlier)?;
-            file.write_all(&inner_bad_records)
-        };
-        self.write(BAD_RECORDS, write_bad_records, sync)?;
+        let mut manifest = move_up().map_err(Error::write("publish", &self.target))?;
+        if !earlier.is_empty() {
+            manifest.bad_records += memchr::memchr_iter(b'\n', earlier).count() as u64;
+            self.prepend_bad_records(earlier).map_err(Error::write("write", self.target.join(BAD_RECORDS)))?;
+        }
         self.publish(&manifest, sync)
     }
 
-    /// Publishes the output with its manifest. `sync` makes all of it durable first.
-    pub(crate) fn publish(mut self, manifest: &Manifest, sync: bool) -> Result<(), Error> {
-        if sync {
-            for PartEntry { name, .. } in &manifest.parts {
-                let synced = sync_path(&self.hidden().join(name));
-                synced.map_err(Error::write("write", self.target.join(name)))?;
-            }
+    fn prepend_bad_records(&self, earlier: &[u8]) -> io::Result<()> {
+        let own = super::bad_records(self.hidden())?;
+        let path = self.hidden().join(BAD_RECORDS);
+        if let Some(parent) = path.parent() {
+            fs::create_dir_all(parent)?;
         }
 
+        let mut file = File::create(path)?;
+        file.write_all(earlier)?;
+        file.write_all(&own)
+    }
+
+    /// Publishes the output with its manifest. It is made durable first if `sync` is set, or if it replaces another.
+    pub(crate) fn publish(mut self, manifest: &Manifest, sync: bool) -> Result<(), Error> {
         let json = manifest.to_bytes().map_err(Error::write("write", SUCCESS))?;
-        self.write(SUCCESS, |file| file.write_all(&json), sync)?;
-        let fail = || Error::write("publish", &self.target);
+        self.write(SUCCESS, |file| file.write_all(&json))?;
         if sync {
-            sync_path(self.hidden()).map_err(fail())?;
+            self.make_durable()?;
         }
 
         self.rename()?;
         self.published = true;
         if sync {
             let (parent, _) = neighbours(&self.target);
-            sync_path(&parent).map_err(Error::write("sync", parent))?;
+            sync_folder(&parent).map_err(Error::write("sync", parent))?;
+        }
+        Ok(())
+    }
+
+    fn make_durable(&mut self) -> Result<(), Error> {
+        if !self.is_durable {
+            sync_tree(self.hidden()).map_err(Error::write("write", &self.target))?;
+            self.is_durable = true;
         }
         Ok(())
     }
@@ -161,6 +167,7 @@ impl Pending {
                 return Err(Error::OutputExists(self.target.clone()));
             }
 
+            self.make_durable()?;
             let is_replaced = self.replace()?;
             if is_replaced {
                 return Ok(());
@@ -195,8 +202,10 @@ impl Pending {
         if old_output.is_ok_and(|metadata| is_replaceable(self.hidden(), &metadata)) {
             // NFS cannot remove a folder with an open file.
             drop(lock);
-            // The new output is already published, so ignore a failure. `leftover` finds the old output later.
-            let _ = fs::remove_dir_all(self.hidden());
+            // The exchange must be on disk before the removal. The new output is already published, so ignore a
+            // failure: `leftover` finds the old output later.
+            let (parent, _) = neighbours(&self.target);
+            let _ = sync_folder(&parent).and_then(|()| fs::remove_dir_all(self.hidden()));
             return Ok(true);
         }
 
@@ -263,11 +272,6 @@ impl Drop for Parents {
     }
 }
 
-/// Makes a file or a folder durable.
-fn sync_path(path: &Path) -> io::Result<()> {
-    File::open(path)?.sync_all()
-}
-
 /// The hidden folders of an output that no living process has.
 fn abandoned(target: &Path) -> Vec<Claim> {
     let (parent, prefix) = neighbours(target);
@@ -295,14 +299,20 @@ pub(crate) fn recover(target: &Path) {
 }
 
 /// The hidden folder that still holds a replaced output, if removing it failed.
-pub(crate) fn leftover(target: &Path) -> Option<PathBuf> {
+fn leftover(target: &Path) -> Option<PathBuf> {
     let left = abandoned(&plain(target)).into_iter().find(|claim| claim.folder().exists())?;
     Some(left.folder().into())
 }
 
+/// A note for the user, if the output that was replaced could not be removed.
+pub(crate) fn note_on_leftover(target: &Path) -> Option<String> {
+    let old = leftover(target)?;
+    Some(format!("the output is complete, but the replaced one cannot be removed: delete {}", old.display()))
+}
+
 #[cfg(test)]
 mod tests {
-    use super::super::part_name;
+    use super::super::{PartEntry, part_name};
     use super::*;
     use crate::output::PartSummary;
     use std::collections::BTreeMap;
@@ -316,7 +326,7 @@ mod tests {
 
     fn make(target: &Path, overwrite: bool, content: &[u8]) -> Result<(), Error> {
         let pending = Pending::begin(target, overwrite)?;
-        pending.write("part-00000", |file| file.write_all(content), false)?;
+        pending.write("part-00000", |file| file.write_all(content))?;
         assert!(!target.join("part-00000").exists() || overwrite);
         pending.publish(&manifest(), true)
     }

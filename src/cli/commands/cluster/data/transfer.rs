@@ -240,6 +240,11 @@ fn download_to(
         temporary.write_all(piece).map_err(file_error("write", target))
     }))?;
 
+    // Otherwise a power cut could leave neither the old content nor the new.
+    if overwrite && target.symlink_metadata().is_ok() {
+        temporary.as_file().sync_all().map_err(file_error("write", target))?;
+    }
+
     let persisted = if overwrite { temporary.persist(target) } else { temporary.persist_noclobber(target) };
     match persisted {
         Err(e) if e.error.kind() == io::ErrorKind::AlreadyExists => Err(exists()),
