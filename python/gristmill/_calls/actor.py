@@ -11,7 +11,7 @@ from itertools import chain
 from time import perf_counter
 from typing import TYPE_CHECKING, Callable, Iterable, Iterator, Mapping
 
-from gristmill._calls import tables
+from gristmill._calls import opened, tables
 from gristmill._calls.attempts import Attempts
 from gristmill._calls.awaiting import awaited
 from gristmill._calls.copies import Changes, packed, unpacked
@@ -39,25 +39,35 @@ from gristmill._task.writer import Record, UserFunction
 if TYPE_CHECKING:
     from gristmill._calls.concurrent import Concurrent, Ended
 
-# A callback that saves an outcome under a key, with the `Table.context` of its call.
-Save = Callable[[bytes, Outcome, str], None]
+# A callback that saves an outcome under a key, with the `Table.context` and the files of its call.
+Save = Callable[[bytes, Outcome, str, opened.Files], None]
 # Actors that earlier jobs left running in this interpreter, by class name.
 KEPT: dict[str, Actor] = {}
 
 
 def actor_of(
-    function: Function, seeds: Mapping[str, int], number: int, count: int, instance: str | None
+    function: Function,
+    seeds: Mapping[str, int],
+    number: int,
+    count: int,
+    instance: str | None,
+    service: Service | None = None,
 ) -> Actor:
-    """Reuses the actor that an earlier job kept for this `instance`, or builds a new one."""
+    """Reuses the actor that an earlier job kept for this `instance`, or builds a new one.
+
+    A new one goes on with the `service` of its predecessor in this job, if it has had one.
+    """
+    service = service or Service(function, number, count)
     kept = None
     if instance:
         kept = KEPT.pop(function.call.__qualname__, None)
 
     if kept and kept.matches(function, instance):
         kept.function = function
+        kept.results_of = function.checked_results_of
         kept.seeds = seeds
         kept.changed_shared_object = False
-        kept.service = Service(function, number, count)
+        kept.service = service
         if kept.concurrent:
             kept.concurrent.use(function, kept.service)
         return kept
@@ -67,7 +77,7 @@ def actor_of(
 
     # Free the old model before the new one is loaded.
     del kept
-    return Actor(function, seeds, number, count, instance)
+    return Actor(function, seeds, service, instance)
 
 
 class Actor:
@@ -75,18 +85,15 @@ class Actor:
         self,
         function: Function,
         seeds: Mapping[str, int],
-        number: int,
-        count: int,
+        service: Service,
         instance: str | None,
     ) -> None:
-        """`number` is this actor's index among the function's `count` actors on this machine.
-
-        For `instance`, see `ActorConfig.instances`.
-        """
+        """For `instance`, see `ActorConfig.instances`."""
         self.function = function
+        self.results_of = function.checked_results_of
         self.seeds = seeds
         self.instance = instance
-        self.service = Service(function, number, count)
+        self.service = service
 
         # The number of finished calls, and whether any call has mutated an object that several
         # records share.
@@ -101,7 +108,9 @@ class Actor:
         if function.is_concurrent:
             from gristmill._calls import concurrent
 
-            self.concurrent = concurrent.Concurrent(function, self.service, number, count)
+            self.concurrent = concurrent.Concurrent(
+                function, service, service.actor_number, service.actor_count
+            )
         self.call: UserFunction = self.run(self.build)
         self.watch = Watch({}, is_strict=False)
 
@@ -151,14 +160,7 @@ class Actor:
     def close(self) -> None:
         # After undeclared state, all calls are repeated. `close` must not flush them twice.
         is_repeated = process.is_supervised and self.watch.evidence(is_final=True)
-        close = None
-        if self.function.arguments and not is_repeated:
-            names = ("aclose", "close") if self.function.is_async else ("close",)
-            for name in names:
-                close = getattr(self.call, name, None)
-                if close:
-                    break
-
+        close = None if is_repeated else self.function.close_of(self.call)
         try:
             if self.concurrent:
                 self.concurrent.cancel()
@@ -177,6 +179,7 @@ class Actor:
         """
         save = functools.partial(self.save_without_state, save)
         if not self.concurrent:
+            self.service.succeeded += piece.reused
             gate = self.service.gate(piece.lane) if self.function.has_gate else None
             calls = (self.call_serially(item, save, gate) for item in piece.items)
             replies = self.replies(len(piece.items), chain.from_iterable(calls))
@@ -195,7 +198,7 @@ class Actor:
 
             tally = (call.scope.counts, call.scope.skips)
             outcome = Outcome(call.results, tally)
-            save(item.key, outcome, self.context_used())
+            save(item.key, outcome, self.context_used(), self.files_used(call.scope))
             return (outcome,)
 
         def all_ended(calls: list[Iterable[Outcome]]) -> None:
@@ -204,10 +207,12 @@ class Actor:
 
         self.concurrent.begin(self.call, piece, ended, all_ended)
 
-    def save_without_state(self, save: Save, key: bytes, outcome: Outcome, used: str) -> None:
+    def save_without_state(
+        self, save: Save, key: bytes, outcome: Outcome, used: str, files: opened.Files
+    ) -> None:
         """If a later run reused this call, it would not see the function's state."""
         if key and not self.watch.evidence():
-            save(key, outcome, used)
+            save(key, outcome, used, files)
 
     def begin_locally(self, piece: Piece, save: Save) -> Callable[[bool], Reply | None]:
         """Like `begin`, for a task in this interpreter.
@@ -238,7 +243,7 @@ class Actor:
         scope = Scope(item.file)
         record = unpacked(item.data)
         changes = Changes(record, item.shared)
-        attempts = Attempts(self.function, self.call, scope, may_restart=False)
+        attempts = Attempts(self.function, self.call, self.results_of, scope, may_restart=False)
         attempts.gate = gate
         results: Iterator[Record]
         if item.is_run:
@@ -246,8 +251,8 @@ class Actor:
         else:
             results = attempts.results((record,), position=None)
 
-        def save_after_call(key: bytes, outcome: Outcome, context_used: str) -> None:
-            save(tables.key_after_call(key, attempts.called_with(record)), outcome, context_used)
+        def save_after_call(key: bytes, outcome: Outcome, used: str, files: opened.Files) -> None:
+            save(tables.key_after_call(key, attempts.called_with(record)), outcome, used, files)
 
         outcomes = self.outcomes(item, scope, results, packed, save_after_call)
         if self.seeds:
@@ -275,6 +280,9 @@ class Actor:
         if self.seeded_state is not None and self.state_of_generators() != self.seeded_state:
             return tables.POSITION
         return tables.FILE if context.file_reads != self.file_reads else ""
+
+    def files_used(self, scope: Scope) -> opened.Files:
+        return opened.files_of([self.function.call], scope, self.function.version)
 
     def outcomes(
         self,
@@ -312,7 +320,8 @@ class Actor:
 
             if is_last and can_save:
                 total_tally = total.take()
-                save(item.key, Outcome(all_results, total_tally, failure), self.context_used())
+                whole = Outcome(all_results, total_tally, failure)
+                save(item.key, whole, self.context_used(), self.files_used(scope))
             elif is_last and item.key:
                 note(
                     "does not save a call in the checkpoint, because its results exceed "

@@ -97,6 +97,8 @@ class Actors(Window):
         saved_calls: SavedCalls | None,
         is_fresh: bool,
     ) -> None:
+        # A chain is built from its end.
+        self.later_windows = [later for later in task.windows[::-1] if isinstance(later, Actors)]
         number = index_of(function, actor_config.functions)
         super().__init__(task, out, number, saved_calls, is_fresh)
         self.user_function = function
@@ -154,6 +156,17 @@ class Actors(Window):
         self.crashed: set[int] = set()
         # The records that were skipped for a crash. An actor counts only the other failures.
         self.crashed_records = 0
+
+        # An error of `close` must fail a task, because the output is published after the last.
+        # With a limit or a checkpoint, the task with the last number may not run.
+        may_be_last = description.number + 1 >= description.maps or task.limit or saved_calls
+        if function.is_stateful or (function.closes and may_be_last):
+            task.cleanups.callback(self.close_local_actor)
+
+    def close_local_actor(self) -> None:
+        local_actors = self.actor_config.local_actors
+        if local_actors and self.function in local_actors:
+            local_actors.pop(self.function).close()
 
     def write(self, records: Records) -> None:
         # A turn of this loop may consume further records after `first`.
@@ -252,9 +265,21 @@ class Actors(Window):
             if not has_advanced and not self.is_full():
                 break
 
+        for window in self.later_windows:
+            if self.covers_limit():
+                window.drain()
+
     def covers_limit(self) -> bool:
-        """Whether the window has as many records as the task's limit still needs."""
-        return self.task.limit is not None and self.records_in_window >= self.task.limit.remaining
+        """Whether this window and the later ones have as many rows as the limit still needs."""
+        limit = self.task.limit
+        if limit is None:
+            return False
+
+        windows = (self, *self.later_windows)
+        return sum(window.rows_in_window() for window in windows) >= limit.remaining
+
+    def rows_in_window(self) -> int:
+        return self.records_in_window * self.rows_added // max(self.records_added, 1)
 
     def is_full(self) -> bool:
         if self.covers_limit():
@@ -275,7 +300,11 @@ class Actors(Window):
         return len(self.pending) >= self.actor_count * pieces_per_actor
 
     def offer(self, pending: Pending, site: Site = Site.ACTORS) -> None:
-        piece = Piece(pending.unsaved(), lane=self.lane, limit=self.max_calls)
+        reused = 0
+        if self.saved_calls and self.user_function.max_failures is not None:
+            reused = self.saved_calls.take_reused_records()
+
+        piece = Piece(pending.unsaved(), self.lane, self.max_calls, reused)
         local_actors = self.actor_config.local_actors
         if local_actors is None:
             return self.send(site, pending.number, piece)
@@ -289,8 +318,6 @@ class Actors(Window):
             )
             actor.watch = self.actor_config.watched.of_actor(self.function, actor.call)
             local_actors[self.function] = actor
-            if self.user_function.is_stateful:
-                self.task.cleanups.callback(actor.close)
 
         save = functools.partial(tables.save, self.task.streams, tables.NO_TICKET)
         actor = local_actors[self.function]

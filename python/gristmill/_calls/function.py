@@ -16,10 +16,11 @@ from gristmill._calls.responses import status_of
 from gristmill._calls.retry_on import is_chosen
 from gristmill._codec.array_columns import results_with_arrays
 from gristmill._codec.batches import formatted
+from gristmill._codec.declared_results import Returns
 from gristmill._codec.flat_results import items_of
 from gristmill._codec.results import results_of_batch, results_of_group
 from gristmill._codec.schemas import Columns, as_received, formatted_with
-from gristmill._codec.tables import fields_of, missing_column
+from gristmill._codec.tables import FailedRow, fields_of, missing_column
 from gristmill._script.failures import UserError
 from gristmill._script.subscripts import Proof, proof_of
 from gristmill._script.values import shown
@@ -85,6 +86,8 @@ class Function(NamedTuple):
     # With `skips`: whether a failed record also gives a result, as if the call had returned None.
     gives_nulls: bool = False
     max_failures: float | None = None
+    # The columns that the user has declared for its results.
+    returns: Columns | None = None
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Leaves out the fields that workers of earlier releases do not know, if they are unset."""
@@ -120,7 +123,38 @@ class Function(NamedTuple):
     @property
     def has_gate(self) -> bool:
         """Whether its attempts pass a gate of `service.py`, which only an actor has."""
-        return self.is_paced or bool(self.max_pause) or self.max_failures is not None
+        may_stop_early = self.max_failures is not None and not self.may_always_fail
+        return self.is_paced or bool(self.max_pause) or may_stop_early
+
+    @property
+    def may_always_fail(self) -> bool:
+        """Whether a job succeeds even if all calls fail."""
+        return self.max_failures == 1
+
+    @property
+    def closes(self) -> bool:
+        """Whether it is a class whose instances must be closed."""
+        return bool(self.close_of(self.call))
+
+    @property
+    def buffers(self) -> bool:
+        """Whether its calls are made for their effect, but may leave that to `close`.
+
+        A checkpoint cannot save such a call, because the instance may never be closed.
+        """
+        return self.method == "foreach" and self.is_stateful is False and self.closes
+
+    def close_of(self, owner: object) -> UserFunction | None:
+        """The method that closes an instance of its class, from that class or the instance."""
+        if not self.arguments:
+            return None
+
+        names = ("aclose", "close") if self.is_async else ("close",)
+        for name in names:
+            close: UserFunction | None = getattr(owner, name, None)
+            if close:
+                return close
+        return None
 
     @property
     def is_batched(self) -> bool:
@@ -154,6 +188,26 @@ class Function(NamedTuple):
 
         return with_column
 
+    @property
+    def checked_results_of(self) -> ResultsOf:
+        """Like `results_of`, but it raises for results that do not fit `returns`."""
+        results_of = self.results_of
+        if self.returns is None:
+            return results_of
+
+        returns = Returns(self.returns, is_whole_row=self.column is None)
+
+        def checked(record: Record, value: Any) -> Records:
+            results = results_of(record, value)
+            if self.saves_rows:
+                returns.check_all(self.results_of_rows(record, list(results)))
+                return results
+            if type(results) in (list, tuple):
+                return tuple(returns.checked(results))
+            return returns.checked(results)
+
+        return checked
+
     def results_of_batch(self, batch: Record, result: Any) -> Records:
         received = self.as_received(batch)
         if self.method == "map_groups":
@@ -175,14 +229,15 @@ class Function(NamedTuple):
         part, columns = self.part_read(batch) if type(batch) is list else (batch, self.columns)
         return as_received(columns, part, self.format)
 
-    def results_of_failure(self, record: Record) -> Records:
-        """The results of a record, or of a batch of one record, that is listed as skipped."""
+    def results_of_failure(self, record: Record, row: int = 0) -> Records:
+        """The results of a record that is listed as skipped, or of this row of a halved batch."""
         if self.saves_rows:
             return (row_results.FAILED,)
+        if self.is_divisible:
+            nulls = self.results_of(record, [None]) if self.gives_nulls else ()
+            return (FailedRow(row, tuple(nulls)),)
         if not self.gives_nulls:
             return ()
-        if self.is_batched:
-            return self.results_of(record, [None])
         if self.method == "map_values":
             return self.results_of(as_pair(record), None)
         return self.results_of(record, None)

@@ -50,7 +50,7 @@ class Options(TypedDict, total=False):
     For `with_column`: an annotation such as `str`, `list[float]` or `dict[str, int]`, or a type of
     pyarrow. For `map` and similar methods: a dictionary with such a type for each column, or a
     schema of pyarrow. Both also take a dataclass, a TypedDict, a NamedTuple or a model of
-    pydantic 2.
+    pydantic 2. A result that does not fit is a failed call.
     """
     args: Sequence[Any] | None
     """For a class: the positional arguments with which each interpreter constructs it."""
@@ -58,7 +58,7 @@ class Options(TypedDict, total=False):
     """For a class: the keyword arguments with which each interpreter constructs it."""
     keep: bool
     """For a class: whether later actions reuse its instances, as long as its code and arguments are
-    the same.
+    the same. An instance with a method `close` is closed after each action instead.
     """
     interpreters: int | None
     """Maximum interpreters per machine that run the function.
@@ -79,7 +79,8 @@ class Options(TypedDict, total=False):
     max_pause: float | None
     """Maximum seconds for which the `Retry-After` of a failed call pauses all calls.
 
-    By default 60 with `rate` or `cost_rate`. Otherwise there is no pause.
+    By default 60 with `rate` or `cost_rate`. Otherwise only the refused call waits, for up to 60
+    seconds.
     """
     pool: str | None
     """On a cluster: the worker pool that runs the function, overriding the pool of `connect`.
@@ -92,7 +93,8 @@ class Options(TypedDict, total=False):
     """How many times a record is retried after an exception, a timeout or a crash."""
     retry_on: type | int | Collection[type | int] | Callable[[Any], object] | None
     """The errors that are retried, by default all: classes of exceptions and HTTP statuses, or a
-    function that gets the exception.
+    function that gets the exception. `TimeoutError` and `ConnectionError` also choose those of
+    client libraries.
     """
     timeout: float | None
     """Seconds after which a call fails with a TimeoutError."""
@@ -102,7 +104,10 @@ class Options(TypedDict, total=False):
     it in `skipped`.
     """
     max_failures: float | None
-    """With "skip" or "null": the share of failed records above which the job stops, as in 0.05."""
+    """With "skip" or "null": the share of failed records above which the job stops, as in 0.05.
+
+    By default a job fails only if all calls fail. With 1, it succeeds even then.
+    """
     version: str | None
     """A version label.
 
@@ -331,4 +336,6 @@ def function_of(
     )
     described = with_service_options(described, options)
     needs_actors = needs_actors or described.has_gate or described.saves_rows
-    return described._replace(needs_actors=needs_actors)
+    # An instance may hold records until it is closed, so that must happen before its job ends.
+    is_kept = described.is_kept and not described.closes
+    return described._replace(needs_actors=needs_actors, is_kept=is_kept)

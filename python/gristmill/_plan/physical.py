@@ -95,6 +95,8 @@ class Limits(TypedDict):
     # With `keep=True`: the name of the class, and a digest of its code and arguments.
     kept: dict[str, str] | None
     spreads_in: list[str]
+    closes: bool
+    may_buffer: bool
 
 
 class Steps(TypedDict):

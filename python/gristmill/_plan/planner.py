@@ -551,9 +551,9 @@ class Planner:
                 kept = {"class": function.call.__qualname__, "digest": self.instances[n]}
 
             # A function with a `concurrency` gets no helpers, because the limit would not apply to
-            # their calls.
+            # their calls. Nor does one with `close`, because no task would wait for their `close`.
             names = []
-            if function.needs_actors and not function.concurrency:
+            if function.needs_actors and not (function.concurrency or function.closes):
                 for name, chain in self.chains.items():
                     if any(operator.function_with_options is function for operator in chain):
                         names.append(name)
@@ -562,6 +562,8 @@ class Planner:
                 "is_concurrent": function.is_concurrent,
                 "kept": kept,
                 "spreads_in": names,
+                "closes": function.closes,
+                "may_buffer": function.closes and function.method == "foreach",
             }
 
     def imports(self) -> list[str]:

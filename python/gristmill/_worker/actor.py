@@ -13,6 +13,7 @@ from typing import Callable, Iterator, NamedTuple
 from gristmill._calls import tables
 from gristmill._calls.actor import KEPT, actor_of
 from gristmill._calls.outcomes import Reply, piece_of
+from gristmill._calls.service import Service
 from gristmill._script import context, process
 from gristmill._task import profile
 from gristmill._task.frames import TICKET, Down, Up
@@ -20,6 +21,10 @@ from gristmill._task.streams import Streams, as_json
 from gristmill._task.tracebacks import described
 from gristmill._worker.input import Program
 from gristmill._worker.plan import Plan
+
+# The rates, pause and failures of the last instance. On a worker, an instance is closed whenever a
+# task ends, and the next one must keep to the same limits.
+last_service: Service | None = None
 
 
 class Role(NamedTuple):
@@ -33,6 +38,8 @@ class Role(NamedTuple):
     # Its share of the job's threads, and whether to set `OMP_NUM_THREADS` to that share.
     threads: int
     sets_threads: bool
+    # Whether this interpreter has just closed an instance of the same function.
+    continues: bool = False
 
 
 @contextlib.contextmanager
@@ -58,6 +65,8 @@ def keeping_classes() -> Iterator[None]:
 
 
 def serve(streams: Streams, program_of: Callable[[str | None], Program], role: Role) -> None:
+    global last_service
+
     def send(ticket: int, replies: Iterator[tuple[Reply, bool]]) -> None:
         # Report every error. An error that was lost in the event loop would leave the piece's task
         # waiting forever.
@@ -79,6 +88,10 @@ def serve(streams: Streams, program_of: Callable[[str | None], Program], role: R
         plan = program_of(role.plan)
 
     assert isinstance(plan, Plan), "only Datasets have actors"
+    if context.observer:
+        # The classes of kept actors have their earlier methods again.
+        context.observer.watch(plan.functions())
+
     actor_config = plan.actor_config
     actor = actor_of(
         actor_config.functions[role.function],
@@ -86,7 +99,9 @@ def serve(streams: Streams, program_of: Callable[[str | None], Program], role: R
         role.number,
         role.actors,
         actor_config.instances.get(role.function),
+        last_service if role.continues else None,
     )
+    last_service = actor.service
     actor.watch = actor_config.watched.of_actor(role.function, actor.call)
 
     heartbeat_payload = b""

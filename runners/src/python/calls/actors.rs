@@ -3,7 +3,8 @@
 //!
 //! A task offers its records in pieces, and asks for their results in order (`at_actors`). Each actor has a thread that
 //! takes pieces, starts the interpreter, and restarts it after a crash. The thread treats pieces as opaque bytes, and
-//! leaves retries to the task. On a cluster, helpers also submit pieces from the tasks of other workers.
+//! leaves retries to the task. On a cluster, helpers also submit pieces from the tasks of other workers, and
+//! `closing` decides when an instance is closed.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -18,6 +19,8 @@ use gristmill_engine::runner::{AttemptError, Failed};
 use gristmill_engine::sync::lock;
 use serde_json::json;
 
+use super::at_actors::Closed;
+use super::closing::{Closing, Use};
 use super::piece::{Owner, Piece};
 use super::replies::Reply;
 use crate::python::frame::{self, Answer, Down, Up};
@@ -76,6 +79,7 @@ struct State {
     reported: Reported,
     /// A failure that occurred while the actor had no piece, so that no reply could carry it. `Actors::end` reports it.
     failure: Option<ReportedFailure>,
+    closing: Closing,
 }
 
 impl Actors {
@@ -194,6 +198,29 @@ impl Group {
         std::mem::take(&mut state.reported)
     }
 
+    /// Whether a task must wait until its instances are closed. On one machine, [`Actors::end`] closes them once.
+    pub(super) fn closes_for_each_task(&self) -> bool {
+        self.limits.closes && !self.file.is_here
+    }
+
+    pub(super) fn begin_use(&self) -> Use {
+        lock(&self.state).closing.begin_use()
+    }
+
+    /// Has the instances closed that a task has used, and waits briefly for that.
+    pub(super) fn close_instances(&self, used: &mut Use, reported: &mut Reported) -> Closed {
+        lock(&self.state).closing.end_use(used);
+        self.changed.notify_all();
+
+        let mut state = self.wait_while(POLL_INTERVAL, |state| !state.closing.has_ended(used));
+        reported.add(std::mem::take(&mut state.reported));
+        match state.closing.failure(used) {
+            Some(failure) => Closed::Failed(failure.payload.to_vec()),
+            None if state.closing.has_ended(used) => Closed::Yes,
+            None => Closed::NotYet,
+        }
+    }
+
     /// Whether to offer pieces to helpers now.
     pub(super) fn wants_helpers(&self) -> bool {
         if !self.spreads.load(Ordering::Relaxed) {
@@ -271,14 +298,21 @@ impl Group {
 
     /// The main loop of an actor's thread.
     fn serve(&self, number: usize) {
+        // The interpreter of an instance that was closed for a task. The next instance then needs no imports.
+        let mut spare = None;
         loop {
-            let mut state = lock(&self.state);
             let has_others = false;
+            let timeout = if spare.is_some() { IDLE_TIMEOUT } else { Duration::ZERO };
+            let mut state = self.wait_while(timeout, |state| {
+                state.is_busy.insert(number, false);
+                !state.is_ending && state.next(number, has_others, &self.file.offers).is_none()
+            });
             let Some(piece) = state.take(number, has_others, &self.file.offers) else {
                 state.is_busy.remove(&number);
                 self.changed.notify_all();
                 return;
             };
+            state.closing.open(number);
             drop(state);
 
             let mut actor = Actor {
@@ -289,16 +323,22 @@ impl Group {
                 started: Instant::now(),
                 is_built: false,
             };
-            if let Err(reply) = actor.run(piece) {
-                let state = &mut *lock(&self.state);
+            let ended = actor.run(piece, &mut spare);
+            let state = &mut *lock(&self.state);
+            let mut failure = None;
+            if let Err(reply) = ended {
                 for piece in actor.running.values() {
                     lock(&piece.replies).end_with(reply.clone());
                 }
                 if actor.running.is_empty() && reply.kind == Answer::Failure {
                     state.failure = Some(ReportedFailure::of(&reply.payload));
                 }
-                self.changed.notify_all();
+                if actor.is_built && reply.kind == Answer::Failure {
+                    failure = Some(reply);
+                }
             }
+            state.closing.end(number, failure);
+            self.changed.notify_all();
         }
     }
 }
@@ -357,20 +397,21 @@ fn fatal(Failed { what, words }: Failed) -> Reply {
 
 impl Actor<'_> {
     /// Runs an interpreter until it is closed. An error becomes the last reply of every piece that is still running.
-    fn run(&mut self, first: Arc<Piece>) -> Result<(), Reply> {
+    /// Takes the `spare` interpreter if there is one, and leaves its own there if tasks will need another instance.
+    fn run(&mut self, first: Arc<Piece>, spare: &mut Option<Interpreter>) -> Result<(), Reply> {
         let Group { file, function, threads, limits, .. } = self.group;
         let count = self.group.count();
         let plan = file.plan_path();
         let threads = (threads.load(Ordering::Relaxed) / count).max(1);
         let head = json!({
             "plan": plan, "function": function, "number": self.number, "actors": count,
-            "threads": threads, "sets_threads": std::env::var_os(THREADS).is_none(),
+            "threads": threads, "sets_threads": std::env::var_os(THREADS).is_none(), "continues": spare.is_some(),
         });
         frame::append(Down::Actor, &[head.to_string().as_bytes()], &mut self.unsent);
         self.send(first);
 
         let loaded = file.interpreters.loaded.get().ok_or_else(|| fatal(failed("the files of its job are missing")))?;
-        let mut interpreter = match self.group.kept(self.number) {
+        let mut interpreter = match spare.take().or_else(|| self.group.kept(self.number)) {
             Some(interpreter) => interpreter,
             None => file.interpreter(loaded).map_err(|error| match error {
                 AttemptError::Code(failure) => fatal(failure),
@@ -397,12 +438,21 @@ impl Actor<'_> {
                     && self.running.is_empty()
                 {
                     file.interpreters.kept.put(instance, self.number, interpreter);
+                } else if self.running.is_empty() && lock(&self.group.state).closing.is_due(self.number) {
+                    if let Some(process) = interpreter.process() {
+                        process.begin_attempt();
+                    }
+                    *spare = Some(interpreter);
                 }
                 return Ok(());
             }
 
             match exchanged {
                 Ok(len) => sent += len,
+                Err(Failed { what, words }) if self.is_built && limits.may_buffer => {
+                    let what = format!("an instance ended before its close, and may have lost records: {what}");
+                    return Err(fatal(Failed { what, words }));
+                }
                 Err(failure) if self.is_built && closing.is_none() => {
                     return Err(Reply { kind: Answer::Crash, payload: failure.what.into() });
                 }
@@ -436,7 +486,7 @@ impl Actor<'_> {
         let mut state = group.wait_while(idle_timeout, |state| {
             let is_busy = !self.running.is_empty();
             state.is_busy.insert(number, is_busy);
-            if is_busy || state.is_ending {
+            if is_busy || state.is_ending || state.closing.is_due(number) {
                 return false;
             }
 
@@ -444,7 +494,7 @@ impl Actor<'_> {
             next_piece.is_none()
         });
 
-        while !self.running.values().any(|piece| piece.is_alone) {
+        while !state.closing.is_due(number) && !self.running.values().any(|piece| piece.is_alone) {
             let has_others = !self.running.is_empty();
             let Some(piece) = state.take(number, has_others, &group.file.offers) else { break };
             self.send(piece);

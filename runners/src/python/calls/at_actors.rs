@@ -10,6 +10,7 @@ use gristmill_engine::job::sharing::{Next, Offers};
 use gristmill_engine::sync::lock;
 
 use super::actors::{Actors, Group, POLL_INTERVAL};
+use super::closing::Use;
 use super::helpers::{NEVER_TAKE_BACK, unpack_result};
 use super::journal::Entries;
 use super::piece::{MAX_RESULT, Owner, Piece, Place};
@@ -26,6 +27,14 @@ const MAX_FAILURES: u32 = 3;
 /// Once the replies to a piece have this many bytes, the function's pieces are no longer offered to helpers.
 const MAX_SPREAD_RESULT: usize = MAX_RESULT * 7 / 8;
 
+/// How far the instances that a task has used are closed.
+pub(crate) enum Closed {
+    Yes,
+    NotYet,
+    /// Holds the payload of the failure.
+    Failed(Vec<u8>),
+}
+
 pub(super) struct AtActors<'a> {
     actors: &'a Actors,
     offers: &'a Offers,
@@ -35,6 +44,8 @@ pub(super) struct AtActors<'a> {
     /// The last known number of helpers, and the number of pieces on which helpers have failed.
     helpers: usize,
     failures: u32,
+    /// The functions whose instances must be closed before the task ends.
+    uses: BTreeMap<u32, Use>,
 }
 
 fn start_failed(e: std::io::Error) -> String {
@@ -43,7 +54,7 @@ fn start_failed(e: std::io::Error) -> String {
 
 impl<'a> AtActors<'a> {
     pub(super) fn new(actors: &'a Actors, offers: &'a Offers, entries: Option<Arc<Entries>>) -> Self {
-        Self { actors, offers, entries, pieces: BTreeMap::new(), helpers: 0, failures: 0 }
+        Self { actors, offers, entries, pieces: BTreeMap::new(), helpers: 0, failures: 0, uses: BTreeMap::new() }
     }
 
     fn group(&self, function: u32) -> Result<&'a Arc<Group>, &'static str> {
@@ -52,11 +63,28 @@ impl<'a> AtActors<'a> {
 
     pub(super) fn offer(&mut self, Address { site, function, piece }: Address, content: &[u8]) -> Result<(), String> {
         let group = self.group(function)?;
+        if group.closes_for_each_task() {
+            self.uses.entry(function).or_insert_with(|| group.begin_use());
+        }
+
         let owner = Owner::Here(self.entries.clone());
         let is_alone = site == Site::LoneActor;
         let offered = group.offer(content, is_alone, owner).map_err(start_failed)?;
         self.pieces.insert((function, piece), (offered, 0));
         Ok(())
+    }
+
+    pub(super) fn close_instances(&mut self, reported: &mut Reported) -> Closed {
+        let mut closed = Closed::Yes;
+        for (function, used) in &mut self.uses {
+            let Some(group) = self.actors.0.get(*function as usize) else { continue };
+            match group.close_instances(used, reported) {
+                Closed::Yes => {}
+                Closed::NotYet => closed = Closed::NotYet,
+                failed @ Closed::Failed(_) => return failed,
+            }
+        }
+        closed
     }
 
     /// Offers waiting pieces to helpers, and takes their results.

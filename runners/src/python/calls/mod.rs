@@ -6,6 +6,7 @@
 
 pub(crate) mod actors;
 mod at_actors;
+mod closing;
 mod helpers;
 pub(crate) mod journal;
 mod piece;
@@ -21,6 +22,7 @@ use super::frame::{self, Address, Down, Frame, Site, Up};
 use super::interpreter::reports::Reported;
 use actors::Actors;
 use at_actors::AtActors;
+pub(crate) use at_actors::Closed;
 use helpers::AtHelpers;
 use journal::Entries;
 use replies::Reply;
@@ -101,6 +103,13 @@ impl<'c> Calls<'c> {
         let numbers = numbers.map(u32::to_le_bytes);
         self.send(&[&[kind as u8], numbers.as_flattened(), &payload]);
         Ok(reported)
+    }
+
+    /// Waits briefly until the instances that have had the task's records are closed. Call it after the last result.
+    pub(crate) fn close_instances(&mut self) -> (Closed, Reported) {
+        let mut reported = Reported::default();
+        let closed = self.actors.close_instances(&mut reported);
+        (closed, reported)
     }
 
     /// Call this when the attempt has succeeded. Returns `false` if another task has claimed one of its saved calls.

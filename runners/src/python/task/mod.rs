@@ -14,12 +14,12 @@ use gristmill_engine::format::records;
 use gristmill_engine::input::PartitionCell;
 use gristmill_engine::job::Observer;
 use gristmill_engine::row::Batch;
-use gristmill_engine::runner::{Attempt, AttemptError, BadRecord, Counters, Failed, RangeRequest, Session};
+use gristmill_engine::runner::{Attempt, AttemptError, BadRecord, Counters, Failed, FileEnd, RangeRequest, Session};
 use gristmill_engine::stats::counters;
 use gristmill_engine::stats::functions::Figures;
 use serde::Deserialize;
 
-use super::calls::Calls;
+use super::calls::{Calls, Closed};
 use super::codec::marshal::Reader;
 use super::codec::pairs::TOO_LARGE;
 use super::codec::values::Values;
@@ -102,6 +102,8 @@ pub(crate) struct Task<'t> {
     /// Bytes of input that were processed.
     done: u64,
     finished: bool,
+    /// Whether the interpreter is done, and the task only waits until instances are closed.
+    is_closing: bool,
     counters: Option<Counters>,
     bad: Vec<BadRecord>,
     packer: Packer,
@@ -109,6 +111,8 @@ pub(crate) struct Task<'t> {
     /// Whether folded pairs go to the shuffle, and not to a dataset.
     shuffles_folds: bool,
     limited: Option<Limited<'t>>,
+    /// Whether an [`Up::Turn`] has no answer yet.
+    awaits_turn: bool,
     wanted: Option<RangeRequest>,
     chunks: Option<Chunks<'t>>,
 }
@@ -152,12 +156,14 @@ impl<'t> Task<'t> {
             done: 0,
             is_spent: false,
             finished: false,
+            is_closing: false,
             counters: None,
             bad: Vec::new(),
             packer: Packer::default(),
             fold: Fold::default(),
             shuffles_folds: true,
             limited: None,
+            awaits_turn: false,
             wanted: None,
             chunks: None,
         }
@@ -193,6 +199,13 @@ impl<'t> Task<'t> {
     fn answer(&mut self) -> Result<(), Failed> {
         let Some(calls) = &mut self.calls else { return Ok(()) };
         let reported = calls.advance().map_err(failed)?;
+        if self.awaits_turn
+            && let Some(limited) = &mut self.limited
+            && limited.take_turn()
+        {
+            self.awaits_turn = false;
+            calls.reply(&limited.remaining.to_le_bytes());
+        }
 
         reported.forward(self.notes, self.job_observer, self.observer, &self.name);
         for (name, n) in reported.counters {
@@ -386,6 +399,14 @@ impl<'t> Task<'t> {
                     }
                 }
             }
+            Up::Turn => {
+                let (Some(calls), Some(_)) = (&mut self.calls, &self.limited) else {
+                    return Err(failed(frame.unexpected()));
+                };
+                calls.holds_input = true;
+                self.awaits_turn = true;
+                Ok(())
+            }
             Up::Heartbeat => {
                 self.handle_heartbeat(payload);
                 Ok(())
@@ -422,7 +443,13 @@ impl<'t> Task<'t> {
                 }
                 Ok(())
             }
+            Up::FileEnd => {
+                let files = payload.first_chunk().ok_or_else(|| failed(frame.unexpected()))?;
+                self.feeder.router.outlet.end_files(u32::from_le_bytes(*files));
+                Ok(())
+            }
             Up::Lines => {
+                self.feeder.router.outlet.file_ends.text_bytes += payload.len() as u64;
                 out.extend_from_slice(payload);
                 Ok(())
             }
@@ -470,6 +497,18 @@ impl<'t> Task<'t> {
 
         self.counters = Some(counters);
         Ok(())
+    }
+
+    /// Returns whether all instances are closed that must be before the task ends.
+    fn close_instances(&mut self) -> Result<bool, Failed> {
+        let Some(calls) = &mut self.calls else { return Ok(true) };
+        let (closed, reported) = calls.close_instances();
+        reported.forward(self.notes, self.job_observer, self.observer, &self.name);
+        match closed {
+            Closed::Yes => Ok(true),
+            Closed::NotYet => Ok(false),
+            Closed::Failed(payload) => self.handle_failure(&payload).map(|()| false),
+        }
     }
 
     /// Fails the attempt, so that it restarts, if another task has claimed one of the saved calls that it has used.
@@ -591,8 +630,15 @@ impl Session for Task<'_> {
             self.refuse_unreadable()?;
         }
 
-        self.step(out)?;
-        self.deliver(out)?;
+        if !self.is_closing {
+            self.step(out)?;
+            self.deliver(out)?;
+            self.is_closing = self.counters.is_some();
+        }
+        if !self.is_closing || !self.close_instances()? {
+            return Ok(None);
+        }
+
         let Some(mut counters) = self.counters.take() else { return Ok(None) };
         self.keep_saved_calls()?;
         if let Some(limited) = &self.limited {
@@ -625,6 +671,14 @@ impl Session for Task<'_> {
         self.feeder.router.outlet.set_memory(usize::try_from(bytes).unwrap_or(usize::MAX));
     }
 
+    fn trace_inputs(&mut self) {
+        self.feeder.router.outlet.file_ends.are_wanted = true;
+    }
+
+    fn file_ends(&mut self) -> Vec<FileEnd> {
+        std::mem::take(&mut self.feeder.router.outlet.file_ends.found)
+    }
+
     fn next_input(&mut self, name: &str, format: Format) {
         self.next_inputs.push((name.into(), format, Vec::new()));
     }
@@ -637,6 +691,11 @@ impl Session for Task<'_> {
     }
 
     fn take_batch(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<bool, Failed> {
+        if self.feeder.router.outlet.file_ends.are_wanted {
+            // The earlier files must end before this batch can bypass the interpreter.
+            self.begin_input(out)?;
+        }
+
         let is_taken = self.feeder.router.take_batch(batch, out).map_err(failed)?;
         self.report_census();
         self.deliver(out)?;
