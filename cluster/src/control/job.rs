@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use gristmill_engine::knob;
 use gristmill_engine::stats::functions::Figures;
+use gristmill_engine::stats::intake;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1::{HeavyKey, JobError, JobSpec, JobStatus, Phase, TaskCounts};
 use imbl::{OrdSet, Vector};
@@ -325,6 +326,13 @@ impl Job {
 
     /// Like [`Job::status`]. `pass` is the status of the job's running pass, if it has one.
     pub(super) fn status_during(&self, cluster: u64, pass: Option<JobStatus>) -> JobStatus {
+        let mut status = self.marked_status(cluster);
+        intake::unmark(&mut status.counters);
+        self.with_steps(cluster, status, pass)
+    }
+
+    /// The status of the job's own tasks. Its counters include the marks of the tasks that lacked records.
+    pub(crate) fn marked_status(&self, cluster: u64) -> JobStatus {
         let name = |job: u64| if job == 0 { String::new() } else { job_name(cluster, job) };
         let is_map_phase = self.phase() == Phase::Map;
         let results = || self.last_tasks().iter().filter_map(|task| task.result.as_ref());
@@ -339,7 +347,7 @@ impl Job {
         let reduces = counts(&self.reduces, TaskRecord::is_done);
 
         let functions = Figures::clone(&self.functions).during(self.ended_ms.saturating_sub(self.started_ms));
-        let status = JobStatus {
+        JobStatus {
             functions: figures::messages(&functions),
             id: name(self.id),
             spec: Some(JobSpec::clone(&self.spec)),
@@ -362,8 +370,7 @@ impl Job {
             heaviest: self.heaviest.to_vec(),
             parent: name(self.parent().unwrap_or(0)),
             ..self.counted()
-        };
-        self.with_steps(cluster, status, pass)
+        }
     }
 }
 

@@ -9,7 +9,8 @@
 
 use std::collections::BTreeMap;
 
-use gristmill_engine::stats::counters;
+use gristmill_engine::stats::intake::{self, Intake};
+use gristmill_engine::stats::{Counters, counters};
 use gristmill_engine::steps::flags::KEPT_APART;
 use gristmill_engine::steps::{Call, Graph, Outcome, Pass, Progress, Source, Step, Writes};
 use gristmill_proto::internal::v1 as wire;
@@ -134,8 +135,7 @@ impl<'s> Steps<'s> {
                 progress.heaviest = pass.heaviest.iter().map(|key| (key.key.to_vec(), key.values, key.part)).collect();
             }
 
-            let JobStatus { input_bytes, output_records: records, output_bytes: bytes, .. } = *pass;
-            progress.advance(&self.graph, &Outcome { input_bytes, records, bytes, counters: pass.all_counters() });
+            progress.advance(&self.graph, &outcome_of(pass));
         }
         Ok(progress)
     }
@@ -166,7 +166,8 @@ impl<'s> Steps<'s> {
 
         let app = spec.app.get_or_insert_default();
         app.steps.clear();
-        app.arguments.insert(0, pass.flag());
+        let traces_inputs = !self.spec.only_new.is_empty() && pass.is_only();
+        app.arguments.insert(0, if traces_inputs { pass.tracing_flag() } else { pass.flag() });
 
         match *input {
             Some(index) => {
@@ -201,6 +202,15 @@ impl<'s> Steps<'s> {
         }
         spec
     }
+}
+
+/// The outcome of a plain job or a pass, from its [marked status](Job::marked_status).
+fn outcome_of(status: &JobStatus) -> Outcome {
+    let JobStatus { input_bytes, output_records: records, output_bytes: bytes, maps, .. } = *status;
+    let mut counters = status.all_counters();
+    let tasks = maps.unwrap_or_default().total;
+    Intake::of_tasks(&counters, tasks.into()).mark(&mut counters);
+    Outcome { input_bytes, records, bytes, counters }
 }
 
 /// The status of each step, on a cluster or on one machine.
@@ -259,6 +269,18 @@ impl Job {
         Ok((steps, passes, progress))
     }
 
+    /// The counters with which the job ends. `last` is the marked status of its last pass, or its own if it has no steps.
+    pub(crate) fn final_counters(&self, last: &JobStatus) -> Result<Counters, String> {
+        let outcome = outcome_of(last);
+        if self.passes.is_none() {
+            return Ok(outcome.counters);
+        }
+
+        let (steps, _, mut progress) = self.steps()?;
+        progress.advance(&steps.graph, &outcome);
+        Ok(progress.counters)
+    }
+
     /// The command that starts the next pass. Call it only while no pass of the job is running.
     pub(super) fn next_pass(&self, cluster: u64, resumed: Option<&Progress>) -> Result<wire::StartPass, String> {
         let (steps, passes, mut progress) = self.steps()?;
@@ -287,7 +309,8 @@ impl Job {
     }
 
     /// The state from which a retry resumes; `None` unless the job failed and left datasets. Also `None` if the job
-    /// skipped bad records, because a resumed retry would not list them in its output.
+    /// skipped bad records, because a resumed retry would not list them in its output, and if an input was empty, which
+    /// a retry must read again.
     pub(crate) fn resumable(&self, cluster: u64) -> Option<Resumable> {
         let (steps, passes, mut progress) = self.steps().ok()?;
         if self.state != JobState::Failed {
@@ -298,7 +321,7 @@ impl Job {
         progress.hand_over_datasets(&commit::datasets(cluster, self.id, passes.restarts));
         let build = self.spec.app.as_ref()?.build.clone();
         let has_datasets = progress.inherited().next().is_some();
-        if !has_datasets || progress.bad_records > 0 {
+        if !has_datasets || progress.bad_records > 0 || Intake::of(&progress.counters) != Intake::Records {
             return None;
         }
         Some(Resumable { build, progress })
@@ -327,7 +350,9 @@ impl Job {
         if latest.state() != JobState::Completed {
             progress.note_job(&steps.graph, &latest.id);
             functions.add(&figures::summed(&latest.functions));
-            for (name, value) in latest.all_counters() {
+            let mut counters = latest.all_counters();
+            intake::unmark(&mut counters);
+            for (name, value) in counters {
                 status.count(&name, value);
             }
         }

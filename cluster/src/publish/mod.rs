@@ -18,12 +18,13 @@ use gristmill_engine::knob;
 use crate::store::{self, Error, Kind, Meta, Name, PUBLISHING, Publish, Store, Version, content, list_all};
 pub(crate) use append::refused;
 pub use append::{append, table};
+pub(crate) use append::{Work, append_with};
 use gristmill_engine::mem::digest::{Digest, Digester};
 use gristmill_engine::output::commit::{Manifest, SUCCESS};
 use gristmill_engine::output::table::Table;
 use gristmill_engine::scratch::Mapping;
 use obstacle::exists;
-pub use obstacle::{Obstacle, obstacle};
+pub use obstacle::{Obstacle, obstacle, replaces_rows};
 pub use select::{Offer, known_as, select};
 pub(crate) use select::{selection, sources, table_to_read};
 

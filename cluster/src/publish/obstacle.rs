@@ -2,9 +2,10 @@
 
 use gristmill_engine::error::Advice;
 use gristmill_engine::error::OUTPUT_CHOICES;
-use gristmill_engine::output::commit::SUCCESS;
+use gristmill_engine::output::commit::{Manifest, SUCCESS};
+use gristmill_engine::output::table::Table;
 
-use crate::store::{Error, Kind, Name, PUBLISHING, Store};
+use crate::store::{Error, Kind, Name, PUBLISHING, Store, content};
 
 const FOREIGN_ADVICE: &str =
     "choose another name; to replace a partition, write to its table with --partition-by and --replace-partitions";
@@ -72,6 +73,21 @@ pub async fn obstacle<S: Store>(store: &S, output: &Name, overwrite: bool) -> Re
         return Ok(Some(Obstacle::Unfinished));
     }
     Ok(Some(Obstacle::Exists))
+}
+
+/// Whether the output has records that the job with this id would replace. It would not if it has published them itself.
+///
+/// # Errors
+/// Fails if the store fails.
+pub async fn replaces_rows<S: Store>(store: &S, output: &Name, job: &str) -> Result<bool, Error> {
+    let bytes = match content(store, &output.join(SUCCESS)?).await {
+        Err(e) if e.kind == Kind::NotFound => return Ok(false),
+        bytes => bytes?,
+    };
+
+    let is_own = Manifest::from_bytes(&bytes).is_ok_and(|manifest| manifest.job.as_deref() == Some(job))
+        || Table::from_bytes(&bytes).is_ok_and(|table| table.has_job(job));
+    Ok(!is_own && Manifest::may_list_records(&bytes))
 }
 
 pub(super) async fn exists<S: Store>(store: &S, name: &Name) -> Result<bool, Error> {

@@ -121,12 +121,20 @@ pub struct Dataset<T: Item + ?Sized> {
     settings: Option<Arc<Settings>>,
     /// The input's path, if this dataset is the unmodified lines of that input.
     lines_of: Option<Arc<Path>>,
+    /// See [`Dataset::allow_empty`].
+    allows_empty: bool,
 }
 
 impl<T: Item + ?Sized> Clone for Dataset<T> {
     fn clone(&self) -> Self {
-        let Self { node, lower, settings, lines_of } = self;
-        Self { node: node.clone(), lower: lower.clone(), settings: settings.clone(), lines_of: lines_of.clone() }
+        let Self { node, lower, settings, lines_of, allows_empty } = self;
+        Self {
+            node: node.clone(),
+            lower: lower.clone(),
+            settings: settings.clone(),
+            lines_of: lines_of.clone(),
+            allows_empty: *allows_empty,
+        }
     }
 }
 
@@ -254,7 +262,13 @@ impl<T: Item + ?Sized> Dataset<T> {
         }
 
         let node = Node { operation, sources };
-        Dataset { node: Arc::new(node), lower: Arc::new(lower), settings: self.settings.clone(), lines_of: None }
+        Dataset {
+            node: Arc::new(node),
+            lower: Arc::new(lower),
+            settings: self.settings.clone(),
+            lines_of: None,
+            allows_empty: self.allows_empty,
+        }
     }
 }
 

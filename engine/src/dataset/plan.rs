@@ -205,6 +205,8 @@ pub(super) struct Planner {
     pub(super) mode: Mode,
     /// The path and the format of each input of the chain.
     pub(super) inputs: Vec<(PathBuf, Format, chain::Input)>,
+    /// Whether one of the inputs is a cache that is empty only because its functions have dropped all records.
+    pub(super) has_emptied_cache: bool,
     /// The first error.
     pub(super) failed: Option<Error>,
     /// Temporary input folders that must live as long as this plan.
@@ -233,6 +235,7 @@ impl Planner {
             chain: Chain::default(),
             mode,
             inputs: Vec::new(),
+            has_emptied_cache: false,
             failed: None,
             folders: Vec::new(),
             readers,

@@ -107,7 +107,7 @@ pub(super) fn input<T: Item + ?Sized>(
     };
 
     let node = Arc::new(Node { operation, sources: Vec::new() });
-    Dataset { node, lower: Arc::new(lower), settings: None, lines_of: None }
+    Dataset { node, lower: Arc::new(lower), settings: None, lines_of: None, allows_empty: false }
 }
 
 /// Reads the records that `cache`, `from_iter` or `limit` stored at `path`.

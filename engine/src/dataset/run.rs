@@ -19,8 +19,11 @@ use crate::graph::Pass;
 use crate::input;
 use crate::job::{Context, Job, Observer, Options, Report, Target};
 use crate::mem::limit;
+use crate::output::accident;
+use crate::output::commit::Held;
 use crate::row::OutputFormat;
 use crate::scratch::TempFolder;
+use crate::stats::intake::{self, Intake};
 use crate::steps::flags::InputFlags;
 use crate::steps::local::LocalJob;
 use crate::sync::lock;
@@ -103,6 +106,12 @@ impl<T: Item + ?Sized> Dataset<T> {
         Self { settings: Some(Arc::new(settings)), ..self.clone() }
     }
 
+    /// Returns this dataset, whose actions succeed even if the input has no records or only bad ones. By default an
+    /// action fails if it has skipped all records, or if an input without records would replace the rows of an output.
+    pub fn allow_empty(&self) -> Self {
+        Self { allows_empty: true, ..self.clone() }
+    }
+
     /// Caches the records on disk. The first action that needs them stores them in a temporary folder, and later
     /// actions read them from there. The folder is removed when the last dataset that uses it is dropped.
     #[track_caller]
@@ -121,22 +130,26 @@ impl<T: Item + ?Sized> Dataset<T> {
             }
 
             match &*cached {
-                Some((_, stored)) if planner.mode == Mode::Local => (stored.lower)(planner, next),
+                Some(Cache { records: stored, is_emptied, .. }) if planner.mode == Mode::Local => {
+                    planner.has_emptied_cache |= *is_emptied;
+                    (stored.lower)(planner, next)
+                }
                 _ => planner.feed(&records, next),
             }
         })
     }
 
-    /// Writes the records to a temporary folder. Returns the folder, and a dataset that reads it.
-    fn store(&self, operation: Operation) -> Result<(TempFolder, Self), Error> {
+    /// Writes the records to a temporary folder.
+    fn store(&self, operation: Operation) -> Result<Cache<T>, Error> {
         let mut settings = self.settings();
         settings.options.compress = None;
         settings.options.sync = false;
         let scratch = &settings.options.scratch;
         let folder = TempFolder::new(scratch, "cache").map_err(Error::write("create a folder in", scratch))?;
         let path = folder.path().join(CACHE);
-        self.run(Output::Encoded, &settings, Target::Folder { path: path.clone(), overwrite: false })?;
-        Ok((folder, read::stored(operation, &path)))
+        let report = self.run(Output::Encoded, &settings, Target::Folder { path: path.clone(), overwrite: false })?;
+        let is_emptied = report.output_records == 0 && Intake::of(&report.counters) == Intake::Records;
+        Ok(Cache { _folder: folder, records: read::stored(operation, &path), is_emptied })
     }
 
     /// All records. The results of an aggregate by key are in key order.
@@ -231,7 +244,10 @@ impl<T: Item + ?Sized> Dataset<T> {
 
     fn write_as(&self, output: Output, folder: &Path) -> Result<Report, Error> {
         let settings = self.settings();
-        self.run(output, &settings, Target::Folder { path: folder.into(), overwrite: settings.overwrite })
+        let target = Target::Folder { path: folder.into(), overwrite: settings.overwrite };
+        let mut report = self.run(output, &settings, target)?;
+        intake::unmark(&mut report.counters);
+        Ok(report)
     }
 
     fn settings(&self) -> Settings {
@@ -245,7 +261,7 @@ impl<T: Item + ?Sized> Dataset<T> {
 
     fn run(&self, output: Output, settings: &Settings, target: Target) -> Result<Report, Error> {
         let planner = self.plan(Mode::Local, &output);
-        run(planner, output, settings, target).map_err(reworded_error)
+        run(planner, output, settings, target, self.allows_empty).map_err(reworded_error)
     }
 
     /// The input paths that this dataset reads.
@@ -283,7 +299,21 @@ impl<T: Record> Dataset<T> {
 /// Name of the output in the temporary folder of a cached dataset.
 const CACHE: &str = "records";
 
-fn run(planner: Planner, output: Output, settings: &Settings, target: Target) -> Result<Report, Error> {
+/// The stored records of a cached dataset.
+struct Cache<T: Item + ?Sized> {
+    _folder: TempFolder,
+    records: Dataset<T>,
+    /// Whether there are none, although the input had records.
+    is_emptied: bool,
+}
+
+fn run(
+    planner: Planner,
+    output: Output,
+    settings: &Settings,
+    target: Target,
+    allows_empty: bool,
+) -> Result<Report, Error> {
     if let Some(error) = planner.failed {
         return Err(error);
     }
@@ -303,7 +333,28 @@ fn run(planner: Planner, output: Output, settings: &Settings, target: Target) ->
     let context = &Context { exec: &exec, observer: &Reworded(&*settings.observer), stop: &AtomicBool::new(false) };
     let steps = &job.steps(options, context)?.expect("the job of a whole chain has steps");
     let local_job = LocalJob { app: "dataset", steps, inputs, options, keep: None };
-    local_job.run(target, context)
+    let held = match &target {
+        Target::Folder { path, overwrite } => Held::begin(path, *overwrite, options.skip_bad_records)?,
+        Target::Writer(_) | Target::Memory(_) => None,
+    };
+    let target = held.as_ref().map_or(target, |held| Target::Folder { path: held.folder(), overwrite: false });
+    let mut report = local_job.run(target, context)?;
+
+    if planner.has_emptied_cache {
+        intake::unmark(&mut report.counters);
+    }
+    if let Some(accident) = accident::find(&report.counters, report.output_records, allows_empty)
+        && (!accident.needs_rows_at_stake() || held.as_ref().is_some_and(Held::replaces_rows))
+    {
+        return Err(Error::Accident(accident));
+    }
+
+    if let Some(held) = held
+        && let Some(note) = held.publish(options.sync)?
+    {
+        context.observer.note(&note);
+    }
+    Ok(report)
 }
 
 /// A writer that collects records for `take`. Once it has enough, it returns a broken-pipe error, which ends the job

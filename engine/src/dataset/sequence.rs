@@ -26,7 +26,7 @@ pub fn from_iter<T: Record>(records: impl IntoIterator<Item = T>) -> Dataset<T> 
         lower_stored(operation, planner, stored.as_ref().map_err(Clone::clone), next)
     };
     let node = Arc::new(Node { operation, sources: Vec::new() });
-    Dataset { node, lower: Arc::new(lower), settings: None, lines_of: None }
+    Dataset { node, lower: Arc::new(lower), settings: None, lines_of: None, allows_empty: false }
 }
 
 impl<T: Record> FromIterator<T> for Dataset<T> {
@@ -161,7 +161,13 @@ impl<T: Item + ?Sized> Dataset<T> {
         };
 
         let node = Arc::new(Node { operation, sources: Vec::new() });
-        Self { node, lower: Arc::new(lower), settings: self.settings.clone(), lines_of: None }
+        Self {
+            node,
+            lower: Arc::new(lower),
+            settings: self.settings.clone(),
+            lines_of: None,
+            allows_empty: self.allows_empty,
+        }
     }
 
     /// Concatenates this dataset and `other`, if given. Calls `f` with each record and its position, which is its part

@@ -1,6 +1,7 @@
 //! Errors of a job. Each message is one line that says what failed, where, and what to do. `Error` also wraps the
 //! errors from listing inputs, reading segments, and using scratch space.
 
+mod accident;
 mod advice;
 pub(crate) mod input;
 mod message;
@@ -10,6 +11,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::scratch;
+pub use accident::Accident;
 pub use advice::Advice;
 pub use message::{Message, Place};
 
@@ -114,6 +116,9 @@ pub enum Error {
         /// The start of one counter's name, escaped.
         example: String,
     },
+    /// The job's result is not published, because it looks like an accident.
+    #[error("{0}; if that is meant, call `allow_empty` before the action")]
+    Accident(Accident),
     /// The output exists, and the job may not overwrite it.
     #[error("output {} exists; choose another name or set `overwrite`", .0.display())]
     OutputExists(PathBuf),
@@ -186,6 +191,7 @@ impl Error {
                 }
                 message.fact("remove it yourself")
             }
+            Self::Accident(accident) => accident.message(),
             Self::Input(_) => facts(self.to_string()),
             _ => Message::read(&self.to_string()),
         }

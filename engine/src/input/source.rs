@@ -26,6 +26,11 @@ pub(crate) trait InputSource: Sync {
     /// Loads a unit and calls `visit` with each of its chunks, in order. Returns the number of input bytes read.
     fn load(&self, unit: u64, loader: &mut Loader, stop: &AtomicBool, visit: &mut Visit<'_>) -> Result<u64, Error>;
 
+    /// Whether its chunks are the input of the job, and not the output of user code or of a shuffle.
+    fn is_job_input(&self) -> bool {
+        false
+    }
+
     /// The units that several threads can load at once. Each of their chunks goes to one of the threads.
     fn shared_units(&self) -> Vec<u64> {
         Vec::new()
@@ -78,6 +83,9 @@ impl InputSource for Sources {
     }
     fn load(&self, unit: u64, loader: &mut Loader, stop: &AtomicBool, visit: &mut Visit<'_>) -> Result<u64, Error> {
         self.load(unit, loader, stop, visit)
+    }
+    fn is_job_input(&self) -> bool {
+        true
     }
     fn shared_units(&self) -> Vec<u64> {
         self.shared_units()

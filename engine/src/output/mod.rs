@@ -4,6 +4,8 @@
 
 #![warn(missing_docs)]
 
+#[doc(hidden)]
+pub mod accident;
 pub mod commit;
 pub(crate) mod in_order;
 pub(crate) mod part;

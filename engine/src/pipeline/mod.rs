@@ -20,6 +20,7 @@ mod bad;
 mod map_only;
 mod outputs;
 mod reduce;
+pub(crate) mod seen;
 mod shared;
 mod sorting;
 mod survey;

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::bad::BadRecords;
+use super::seen::Seen;
 use super::{Finished, MAX_IN_MEMORY};
 use crate::error::Error;
 use crate::exec::{Exec, in_order};
@@ -25,6 +26,7 @@ use crate::report::{Context, Report};
 use crate::scratch::Scratch;
 use crate::spill::runs::Runs;
 use crate::stats::heavy::HeavyKey;
+use crate::stats::intake::Intake;
 use crate::stats::{BadRecord, Tally};
 use crate::sync::lock;
 
@@ -47,6 +49,8 @@ pub(crate) struct Shared<'r> {
     failed: Mutex<Option<Error>>,
     stop: AtomicBool,
     input_bytes: AtomicU64,
+    /// Whether the app has taken a record without rejecting it.
+    has_records: AtomicBool,
     tally: Mutex<Tally>,
     heaviest: Mutex<Vec<HeavyKey>>,
 }
@@ -75,6 +79,7 @@ impl<'r> Shared<'r> {
             failed: Mutex::new(None),
             stop: AtomicBool::new(false),
             input_bytes: AtomicU64::new(0),
+            has_records: AtomicBool::new(false),
             tally: Mutex::default(),
             heaviest: Mutex::default(),
         }
@@ -195,6 +200,7 @@ impl<'r> Shared<'r> {
             };
             self.input_bytes.fetch_add(bytes, Ordering::Relaxed);
             self.context.observer.advance(bytes);
+            self.look_for_records(loaded, &tally);
             self.add_tally(unit, tally, loaded);
             let skips_rest = self.bad.are_before_end(unit, &loaded.chunk);
             if skips_rest || self.stopped() { Err(Error::Interrupted) } else { Ok(()) }
@@ -225,6 +231,33 @@ impl<'r> Shared<'r> {
     /// Makes this a task of a cluster's job. The job then enforces the limit on bad records, not the task.
     pub(crate) fn of_task(self) -> Self {
         Self { bad: self.bad.of_task(), ..self }
+    }
+
+    fn look_for_records(&self, loaded: &Loaded<'_>, tally: &Tally) {
+        if self.has_records.load(Ordering::Relaxed) {
+            return;
+        }
+
+        let bad = tally.bad.len() as u64;
+        let mut seen = Seen::default();
+        seen.add_chunk(loaded, bad);
+        if seen.intake(bad) == Intake::Records {
+            self.has_records.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// What the app has found in the input.
+    fn intake(&self, report: &Report) -> Intake {
+        let has_bad_records = report.bad_records > 0;
+        // An app may reject parts of every record, and still use the other parts.
+        let has_used_bad_records = has_bad_records && (report.emitted > 0 || report.output_records > 0);
+        if self.has_records.load(Ordering::Relaxed) || has_used_bad_records {
+            Intake::Records
+        } else if has_bad_records {
+            Intake::Unreadable
+        } else {
+            Intake::Empty
+        }
     }
 
     /// Adds the bad records and counters of a chunk to the totals.
@@ -272,7 +305,7 @@ impl<'r> Shared<'r> {
 
         let tally = lock(&self.tally);
         let (spilled_runs, spilled_bytes) = self.runs.spilled();
-        let report = Report {
+        let mut report = Report {
             inputs: self.source.names().len() as u64,
             input_bytes: self.input_bytes.load(Ordering::Relaxed),
             emitted: tally.emitted,
@@ -286,6 +319,9 @@ impl<'r> Shared<'r> {
             heaviest: lock(&self.heaviest).clone(),
             steps: Vec::new(),
         };
+        if self.source.is_job_input() {
+            self.intake(&report).mark(&mut report.counters);
+        }
 
         let bad = self.bad.lines().map_err(|e| Error::write("list", "the bad records")(e.into()))?;
         Ok(Finished { report, bad })

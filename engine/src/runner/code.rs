@@ -30,6 +30,7 @@ use crate::report::{Context, Observer, Phase, Report};
 use crate::row::NO_ROWS;
 use crate::scratch::{Scratch, Spool};
 use crate::stats::counters;
+use crate::stats::intake::Intake;
 use crate::sync::lock;
 use crate::task::{self, ReduceTask, TaskInfo};
 
@@ -124,7 +125,10 @@ impl<'c> UserCodeRun<'c> {
             // Either the job is map-only, or the user is rerunning just the mappers of a job, for debugging.
             pipeline.run_units(&|unit| {
                 let mapped = source.map(unit as u32, &mut Loader::default());
-                let summary = mapped.and_then(|written| self.write(&written, Some(Stage::Map), store, unit));
+                let summary = mapped.and_then(|written| match source.trailer(unit as u32) {
+                    Some(trailer) => self.write_traced(written, trailer, store, unit),
+                    None => self.write(&written, Some(Stage::Map), store, unit),
+                });
                 self.halt_on_error(summary)
             })?
         } else if self.is_task {
@@ -136,6 +140,11 @@ impl<'c> UserCodeRun<'c> {
 
         done.report.input_bytes = self.read.load(Ordering::Relaxed);
         self.add_to(&mut done.report);
+
+        // A mapper whose records only describe its real input reports itself if that is empty.
+        let reported = Intake::of_tasks(&done.report.counters, input.count().into());
+        let intake = self.job.intake.unwrap_or(source.intake().min(reported));
+        intake.mark(&mut done.report.counters);
         Ok(done)
     }
 
@@ -354,7 +363,7 @@ impl<'c> UserCodeRun<'c> {
     }
 
     /// Writes lines as a part of the output. `written_by` is the stage whose code wrote them; `None` if the engine did.
-    fn write(
+    pub(super) fn write(
         &self,
         written: &Spool,
         written_by: Option<Stage>,

@@ -29,6 +29,7 @@ use crate::pipeline::{MappingPolicy, check_skipping, even_share, parts_by_size};
 use crate::report::{Context, Plan, Report};
 use crate::row::{Batch, Rows, Scan};
 use crate::scratch::{Folder, Scratch};
+use crate::stats::intake::Intake;
 use crate::steps::Steps;
 use crate::sync::lock;
 use crate::task::{
@@ -111,10 +112,15 @@ pub struct RunnerJob {
     pub ignores_parts: bool,
     /// Encoding of the input, whatever the options say.
     pub encoding: Option<Encoding>,
+    /// What the input counts as, whatever records it has. For an input that only holds the result of an earlier job.
+    #[doc(hidden)]
+    pub intake: Option<Intake>,
     /// Saves finished tasks for later runs. Only used on one machine.
     pub checkpoint: Option<Checkpoint>,
     /// Notes for the user about the job's settings.
     pub notes: Vec<String>,
+    /// See [`Job::trace_inputs`].
+    pub(super) traces_inputs: bool,
     /// Whether [`Runner::prepare`] has succeeded.
     ready: Mutex<bool>,
 }
@@ -147,8 +153,10 @@ impl RunnerJob {
             prefers_large_tasks: false,
             ignores_parts: false,
             encoding: None,
+            intake: None,
             checkpoint: None,
             notes: Vec::new(),
+            traces_inputs: false,
             ready: Mutex::new(false),
         }
     }
@@ -448,6 +456,10 @@ impl Job for RunnerJob {
 
     fn own_input(&self, input: &Path, options: &Options, context: &Context<'_>) -> Result<Option<PathBuf>, Error> {
         self.runner.own_input(input, &options.scratch, context)
+    }
+
+    fn trace_inputs(&mut self) {
+        self.traces_inputs = self.reduces == Reduces::None && !self.splits_by_key && !self.reads_records;
     }
 
     fn attempts(&self) -> Option<u32> {

@@ -17,6 +17,8 @@ use super::slices::{self, Mapping, Slice};
 use super::splits::{At, Block, Give, Rows, Splits, TakeAt, TakeBlock, fed_text, offset_of, raw_record};
 use super::text::{AfterSort, Shape, ShuffleApp, Text, whole_lines};
 use super::{Attempt, BATCHES, BadRecord, Counters, RangeRequest, SplitOf, Stage, open_files, ties};
+use super::{FileEnd, traced};
+use crate::convert::Trailer;
 use crate::error::Error;
 use crate::exec::Inline;
 use crate::format::chunk::{Chunk, Format, InputId};
@@ -28,10 +30,16 @@ use crate::mem::isa::Isa;
 use crate::options::{MIN_MEMORY, Options};
 use crate::output::PartSummary;
 use crate::pipeline::Pipeline;
+use crate::pipeline::seen::Seen;
 use crate::report::Context;
 use crate::scratch::Spool;
+use crate::stats::intake::Intake;
 use crate::sync::lock;
 use crate::value::Stable;
+
+/// Begins the reason of a record that was read, but that a function of a Dataset has failed on
+/// (`python/gristmill/_calls/attempts.py`).
+const BY_FUNCTION: &str = "a function failed: ";
 
 /// The input source of a job whose mappers are user code.
 pub(super) struct Mapped<'m> {
@@ -39,13 +47,32 @@ pub(super) struct Mapped<'m> {
     input: &'m dyn Splits,
     /// The bad records of each split, with their inputs.
     bad: Mutex<BTreeMap<u64, Vec<(InputId, BadRecord)>>>,
+    /// The first records of each split that is being mapped.
+    seen: Mutex<BTreeMap<u32, Seen>>,
+    /// The most that any mapped split has had.
+    intake: Mutex<Intake>,
+    /// What the mapper of each split has reported, until its part is written.
+    file_ends: Mutex<BTreeMap<u32, Vec<FileEnd>>>,
     /// Held during [`ties::sort`], so that only one thread at a time needs memory for that sort.
     sorting: Mutex<()>,
 }
 
 impl<'m> Mapped<'m> {
     pub(super) fn new(code: &'m UserCodeRun<'m>, input: &'m dyn Splits) -> Self {
-        Self { code, input, bad: Mutex::default(), sorting: Mutex::default() }
+        let intake = Mutex::new(Intake::Empty);
+        Self { code, input, bad: Mutex::default(), seen: Mutex::default(), intake, file_ends: Mutex::default(), sorting: Mutex::default() }
+    }
+
+    /// What the splits that were mapped have had.
+    pub(super) fn intake(&self) -> Intake {
+        *lock(&self.intake)
+    }
+
+    fn add_intake(&self, n: u32, bad: &[(InputId, BadRecord)]) {
+        let seen = lock(&self.seen).remove(&n).unwrap_or_default();
+        let unread = bad.iter().filter(|(_, record)| !record.reason.starts_with(BY_FUNCTION)).count();
+        let mut intake = lock(&self.intake);
+        *intake = seen.intake(unread as u64).max(*intake);
     }
 
     /// The name of the input, and the byte range of split `n` in it.
@@ -61,6 +88,7 @@ impl<'m> Mapped<'m> {
         let Mapping { written, bad, read } =
             if is_sliced { self.map_in_slices(n)? } else { self.map_whole(n, loader)? };
 
+        self.add_intake(n, &bad);
         if !bad.is_empty() {
             lock(&self.bad).insert(n.into(), bad);
         }
@@ -68,6 +96,12 @@ impl<'m> Mapped<'m> {
         code.read.fetch_add(read, Ordering::Relaxed);
         code.count_map_tasks(-1);
         Ok(written)
+    }
+
+    /// Which inputs have given the output of split `n`, once it is mapped. `None` unless the job traces its inputs.
+    pub(super) fn trailer(&self, n: u32) -> Option<Trailer> {
+        let file_ends = lock(&self.file_ends).remove(&n).unwrap_or_default();
+        self.code.job.traces_inputs.then(|| traced::trailer_of(self.input, n, &file_ends))
     }
 
     /// Maps split `n` with one mapper.
@@ -146,6 +180,9 @@ impl<'m> Mapped<'m> {
                 // Without a shuffle, the pipeline leaves its own share of the memory unused.
                 work.set_memory(3 * code.memory_per_thread());
             }
+            if code.job.traces_inputs {
+                work.trace_inputs();
+            }
             if code.job.opens_files {
                 work.files = Some(&read_wanted);
             }
@@ -210,6 +247,7 @@ impl<'m> Mapped<'m> {
             let files = &mut |name: &str, content: &mut dyn Read| code.add_file(attempt, name, content);
             let done = resolve_failure(read, failed).and_then(|read| {
                 let counters = work.finish(&mut take_output, files)?;
+                lock(&self.file_ends).insert(n, work.file_ends());
                 for record in work.bad_records() {
                     bad.push(locate_in_input(record, &bases));
                 }
@@ -243,7 +281,8 @@ impl<'m> Mapped<'m> {
             && bad.iter().all(|(input, _)| *input == first_input)
         {
             let bad = bad.iter().map(|(_, bad)| (bad.at, bad.reason.clone(), bad.record.clone())).collect();
-            let outcome = Outcome { counters: counters.clone(), bad, parts: attempt.reduces };
+            let file_ends = lock(&self.file_ends).get(&n).cloned().unwrap_or_default();
+            let outcome = Outcome { counters: counters.clone(), bad, parts: attempt.reduces, file_ends };
             kept.save(digest, outcome, &written)?;
         }
 
@@ -352,9 +391,14 @@ impl<'m> Mapped<'m> {
             read = input(&mut Vec::new(), &mut |position, block| self.digest(&mut digester, position, block))?;
             Ok(digester.finish())
         };
-        let outcome = kept.load(&mut written, digest_input, |counters| code.job.runner.reuses(attempt, counters))?;
+        let accepts = |saved: &mut Outcome| {
+            let has_failures = saved.bad.iter().any(|(_, reason, _)| code.job.runner.retries(reason));
+            !has_failures && code.job.runner.reuses(attempt, &mut saved.counters)
+        };
+        let outcome = kept.load(&mut written, digest_input, accepts)?;
 
-        let Some(Outcome { counters, bad, parts }) = outcome else { return Ok(None) };
+        let Some(Outcome { counters, bad, parts, file_ends }) = outcome else { return Ok(None) };
+        lock(&self.file_ends).insert(n, file_ends);
         if parts != code.task_info.reduces {
             let before = std::mem::replace(&mut written, code.spool(code.memory_per_thread()));
             checkpoint::divide_again(&before, parts, code.task_info.reduces, &mut written)?;
@@ -376,14 +420,22 @@ impl<'m> Mapped<'m> {
         bad: &mut Vec<(InputId, BadRecord)>,
         take: &mut TakeBlock<'_>,
     ) -> Result<u64, Error> {
-        let mut read = 0;
-        for (number, range) in self.input.ranges(n).enumerate() {
-            if number > 0 {
-                take((range.input, range.start), Block::Bytes(&[]))?;
+        let mut seen = Seen::default();
+        let mut read_ranges = || -> Result<u64, Error> {
+            let mut read = 0;
+            for (number, range) in self.input.ranges(n).enumerate() {
+                if number > 0 {
+                    take((range.input, range.start), Block::Bytes(&[]))?;
+                }
+                read += self.lines_of(range, loader, bad, &mut seen, take)?;
             }
-            read += self.lines_of(range, loader, bad, take)?;
-        }
-        Ok(read)
+            Ok(read)
+        };
+
+        // A mapper that has enough records ends the reading with an error, and still succeeds.
+        let read = read_ranges();
+        lock(&self.seen).insert(n, seen);
+        read
     }
 
     fn lines_of(
@@ -391,8 +443,14 @@ impl<'m> Mapped<'m> {
         range: Split,
         loader: &mut Loader,
         bad: &mut Vec<(InputId, BadRecord)>,
+        seen: &mut Seen,
         take: &mut TakeBlock<'_>,
     ) -> Result<u64, Error> {
+        // Even an empty file is a raw record.
+        if self.code.job.reads_raw {
+            seen.add_records(1);
+        }
+
         if self.code.job.opens_files && range.end > open_files::SMALL {
             let is_kept = self.code.kept.is_some();
             let record = open_files::reference(self.input, range, is_kept, loader)?;
@@ -412,6 +470,9 @@ impl<'m> Mapped<'m> {
         let read = self.input.load(range, loader, self.code.context.stop, &mut |loaded| {
             let chunk = &loaded.chunk;
             let position = (chunk.input(), chunk.offset());
+            if !self.code.job.reads_raw {
+                seen.add_chunk(loaded, self.code.options.skip_bad_records);
+            }
             match loaded.content {
                 Content::Damage(reason) => {
                     let damage = BadRecord { at: chunk.offset() as usize, reason: reason.into(), record: Vec::new() };

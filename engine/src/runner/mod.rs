@@ -39,6 +39,7 @@ mod slices;
 mod splits;
 mod text;
 mod ties;
+mod traced;
 
 use std::fmt;
 use std::io::{Read, Write};
@@ -262,6 +263,13 @@ pub trait Runner: Send + Sync {
         true
     }
 
+    /// Whether a record that was skipped for this reason deserves another try. A saved task with such a record runs
+    /// again.
+    fn retries(&self, reason: &str) -> bool {
+        let _ = reason;
+        false
+    }
+
     /// Starts an attempt.
     ///
     /// # Errors
@@ -303,6 +311,15 @@ pub type TakeFile<'t> = dyn FnMut(&str, &mut dyn Read) -> Result<(), Error> + 't
 /// Replays the input of an attempt into a writer.
 pub type Input<'i> = dyn FnMut(&mut dyn Write) -> Result<(), Error> + 'i;
 
+/// A point at which a mapper has written all output of its first files, and none of the later ones.
+#[derive(Clone, Copy, Debug, serde::Serialize, serde::Deserialize)]
+pub struct FileEnd {
+    /// Number of these files.
+    pub files: u32,
+    /// Length of their output: rows with an output format, and otherwise bytes.
+    pub output_len: u64,
+}
+
 /// User code that runs one attempt. Dropping it ends the code and all processes that it started.
 pub trait Session {
     /// Sends `input` and appends the code's output to `out`, whichever is possible first; waits briefly if neither is
@@ -334,6 +351,14 @@ pub trait Session {
     /// Tells the code, before its first input, how many bytes it may use to combine its output.
     fn set_memory(&mut self, bytes: u64) {
         let _ = bytes;
+    }
+
+    /// Asks a mapper, before its first input, to note its [`Session::file_ends`].
+    fn trace_inputs(&mut self) {}
+
+    /// The ends of files at which a mapper knows how much it had written, once it has ended successfully.
+    fn file_ends(&mut self) -> Vec<FileEnd> {
+        Vec::new()
     }
 
     /// Tells a mapper that further input comes from another file, with records of this format.

@@ -4,6 +4,8 @@ pub mod counters;
 #[doc(hidden)]
 pub mod functions;
 pub mod heavy;
+#[doc(hidden)]
+pub mod intake;
 
 use std::collections::BTreeMap;
 use std::fmt::Display;

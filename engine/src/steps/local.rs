@@ -106,7 +106,11 @@ impl LocalJob<'_> {
     }
 
     /// Checks up front for mistakes that would otherwise fail the job only after some steps have run.
-    fn check(&self, target: &Target) -> Result<(), Error> {
+    ///
+    /// # Errors
+    /// Returns the first mistake.
+    #[doc(hidden)]
+    pub fn check(&self, target: &Target) -> Result<(), Error> {
         let graph = &self.steps.graph;
         for (input, files) in graph.inputs.iter().zip(&self.inputs) {
             let pipe = files.iter().find(|file| !file.source.is_rereadable());

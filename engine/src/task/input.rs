@@ -437,6 +437,10 @@ fn lay_out(listing: &[Object], ranges: &[Range], reading: &ReadOptions) -> Vec<U
 }
 
 impl InputSource for TaskInput<'_> {
+    fn is_job_input(&self) -> bool {
+        true
+    }
+
     fn names(&self) -> &[String] {
         self.names()
     }

@@ -209,3 +209,29 @@ fn shared_and_cached_datasets_are_computed_once() {
     assert_eq!((cached.reduce(|a, b| a + b).unwrap(), cached.take(1).unwrap()), (Some(3), vec![1]));
     assert_eq!(calls.load(Relaxed), 4);
 }
+
+#[test]
+fn an_empty_input_replaces_rows_only_if_that_is_meant() {
+    let dir = tempfile::tempdir().unwrap();
+    let out = dir.path().join("out");
+    let mut settings = Settings { overwrite: true, ..Settings::default() };
+    settings.options.skip_bad_records = 9;
+    let numbers = |text: &str| {
+        let lines = read_text(file(dir.path(), "in", text)).with(settings.clone());
+        lines.try_map(|line| Ok(line.parse::<u32>()?))
+    };
+
+    numbers("1\nrye\n").write(&out).unwrap();
+    for (text, error) in [("", "an input has no records"), ("rye\n", "all records of the input were skipped")] {
+        let message = numbers(text).write(&out).unwrap_err().to_string();
+        assert!(message.contains(error) && message.contains("allow_empty"), "{message}");
+        assert_eq!(read_text(&out).collect().unwrap(), ["1"]);
+    }
+
+    assert!(numbers("").allow_empty().write(&out).unwrap().counters.is_empty());
+    assert_eq!(read_text(&out).count().unwrap(), 0);
+
+    numbers("1\n").write(&out).unwrap();
+    let dropped = numbers("1\n").filter(|_| false).cache();
+    assert_eq!(dropped.write(&out).unwrap().output_records, 0);
+}

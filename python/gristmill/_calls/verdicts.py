@@ -1,7 +1,7 @@
-"""Warns if all calls of a function have failed, and the job has only skipped their records.
+"""Tells the program whether a function that may skip records has succeeded for any.
 
-No task can know that. So each task reports its verdict in a counter, which the calling program
-takes out of the job's counters.
+No task can know that all calls have failed. So each reports its verdict in a counter, and the
+program fails the job before it publishes anything (engine/src/output/accident.rs).
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ class Verdict:
             self.counts.pop(self.failure, None)
 
     def fail(self, reason: str) -> None:
-        if self.failure or self.success in self.counts:
+        if self.failure or self.success in self.counts or self.function.may_always_fail:
             return
 
         if not self.is_detailed:
@@ -53,27 +53,14 @@ class Verdict:
     def add(self, outcome: Outcome) -> None:
         """Looks for a success in an outcome. Part of a batch may have succeeded."""
         _, skips = outcome.tally
-        has_placeholders = self.function.gives_nulls or self.function.saves_rows
+        has_placeholders = self.function.gives_nulls or self.function.is_divisible
         nulls = len(skips) if has_placeholders else 0
         if not skips or len(outcome.results) > nulls:
             self.succeed()
 
 
-def take_verdicts(counters: dict[str, int]) -> list[str]:
-    """Removes the verdicts from a job's counters. Returns the text of each warning."""
-    errors: dict[str, list[str]] = {}
+def drop_verdicts(counters: dict[str, int]) -> None:
+    """Removes the verdicts from a job's counters."""
     for counter in list(counters):
         if counter.startswith(PREFIX):
             del counters[counter]
-            function, _, error = counter[len(PREFIX) :].partition(SEPARATOR)
-            errors.setdefault(function, []).append(error)
-
-    texts = []
-    for function, its_errors in errors.items():
-        if "" not in its_errors:
-            _, _, name = function.partition(" ")
-            texts.append(
-                f"all calls of {name} have failed, as with {max(its_errors, key=len)}; "
-                "to stop such a job before it writes, add max_failures=0.05"
-            )
-    return texts

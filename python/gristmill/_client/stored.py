@@ -21,6 +21,7 @@ from gristmill._client.value_types import Sample
 from gristmill._codec import arrow, classes, tags
 from gristmill._codec.values import marshalled, unpickled
 from gristmill._script.failures import UserError
+from gristmill._task.intake import Intake
 from gristmill._task.output import UNCHANGED, marshallable_items, try_add_tags
 
 if TYPE_CHECKING:
@@ -86,6 +87,9 @@ class Stored:
         self.schema: Any = None
         # For display: the types of the first records, if they come from this program.
         self.sample: Sample | None = None
+
+        # What they count as when a job reads them. With None, the job looks for records itself.
+        self.intake: Intake | None = None
 
         # See `_operators/limits.py`.
         self.has_events = False
@@ -316,7 +320,11 @@ def of_batches(batches: Iterator[pa.RecordBatch], parts: int) -> Stored:
         part_batches = table.slice(start, end - start).to_batches()
         # Without rows, the original batches supply the columns.
         contents.append(records(part_batches or buffered))
-    return write_parts(Stored(classes.Collected()), contents)
+
+    stored = Stored(classes.Collected())
+    if not len(table):
+        stored.intake = "empty"
+    return write_parts(stored, contents)
 
 
 def part_bounds(n: int, parts: int) -> list[tuple[int, int]]:

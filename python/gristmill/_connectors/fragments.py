@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Iterator, Sequence
 from gristmill._codec import arrow
 from gristmill._codec.tables import rows_of
 from gristmill._operators.base import Operator
+from gristmill._task.intake import EMPTY_MARK
 from gristmill._task.writer import Records
 
 if TYPE_CHECKING:
@@ -224,6 +225,8 @@ class Scan(Operator):
 
     def flush(self) -> None:
         if not self.has_rows:
+            # The program sees only the fragments.
+            self.task.counts[EMPTY_MARK] = 1
             # Emit an empty batch, so that an output without rows still has its columns.
             self.pass_on(arrow.empty_batch(self.chosen))
         self.out.flush()

@@ -1323,7 +1323,10 @@ def skipped_in(lists: Sequence[tuple[str, object]]) -> Dataset[dict[str, Any]]:
     if not lists:
         with LOCK:
             empty = of_values([], parts=1)
-            return Dataset(Node(nodes.ReadStored(empty)))
+
+        # A job that has skipped nothing is no accident, so this may replace the list of an earlier one.
+        empty.intake = "records"
+        return Dataset(Node(nodes.ReadStored(empty)))
 
     paths = [path for path, _ in lists]
     source = Files("json", paths, os.getcwd(), format="json", owner=lists)

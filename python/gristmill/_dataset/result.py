@@ -7,14 +7,14 @@ import os
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Mapping, Sequence
 
-from gristmill._calls.verdicts import take_verdicts
+from gristmill._calls.verdicts import drop_verdicts
 from gristmill._client import call_counts, places
 from gristmill._client.paths import Path
 from gristmill._client.profile import Profile
 from gristmill._client.progress import Progress
 from gristmill._client.user_tracebacks import without_our_frames
 from gristmill._dataset import reprs
-from gristmill._script.user_warnings import warn
+from gristmill._task.intake import take_intake
 
 if TYPE_CHECKING:
     from gristmill._dataset.dataset import Dataset
@@ -143,8 +143,8 @@ def result_at(place: places.Place, job: str) -> Result:
     is_partitioned = "--partition-by" in flags or "--split-by-key" in flags
     output = written(report["output"], flags.get("--output-format"), is_partitioned)
 
-    for text in take_verdicts(report["counters"]):
-        warn(text)
+    drop_verdicts(report["counters"])
+    take_intake(report["counters"])
 
     skipped = []
     if report["bad_records"]:

@@ -23,6 +23,7 @@ from gristmill._operators import each
 from gristmill._plan.graph import VALUES
 from gristmill._plan.nodes import OPEN, Node, ReadDataset, ReadStored
 from gristmill._plan.schema import schema_of_table
+from gristmill._task.intake import take_intake
 
 if TYPE_CHECKING:
     import pyarrow.dataset as ds
@@ -377,7 +378,11 @@ def stored_range(numbers: range, parts: int) -> ReadStored:
     slices = [numbers[start:end] for start, end in stored.part_bounds(len(numbers), parts)]
     bounds = [(piece.start, piece.stop, piece.step) for piece in slices]
     with LOCK:
-        return ReadStored(stored.of_values(bounds, parts), (VALUES, each.Ranges()))
+        source = stored.of_values(bounds, parts)
+
+    if not numbers:
+        source.intake = "empty"
+    return ReadStored(source, (VALUES, each.Ranges()))
 
 
 def stored_list(values: list[Any], parts: int) -> ReadStored:
@@ -476,6 +481,7 @@ def run(
         return Detached(place, report["job"], folder)
 
     rows = report["records"]
+    intake = take_intake(report["counters"])
     if output is not None:
         is_partitioned = bool(flags.get("partition_by"))
         dataset = written(output, flags.get("output_format"), is_partitioned)
@@ -490,5 +496,6 @@ def run(
 
     result = stored.Stored(collected_classes)
     result.add(place._cluster, folder)
+    result.intake = intake
     pairs: Dataset[Any] = Dataset(Node(ReadStored(result, operators=())))
     return Result(pairs, report["counters"], report["bad_records"], rows=rows)

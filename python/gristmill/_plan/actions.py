@@ -17,9 +17,10 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Iterable
 
 from gristmill._calls.function import Function
-from gristmill._calls.verdicts import take_verdicts
-from gristmill._checkpoint import named_files
+from gristmill._calls.verdicts import drop_verdicts
+from gristmill._checkpoint import file_events, named_files
 from gristmill._client import attached, call_counts, checkpoints, tables
+from gristmill._client.advice import WORDS
 from gristmill._client.cluster import Cluster
 from gristmill._client.doubts import doubts_keys
 from gristmill._client.errors import DataError, JobError, TaskError
@@ -37,6 +38,7 @@ from gristmill._plan.captures import FunctionCapture, References
 from gristmill._plan.graph import STORED, VALUES, Files, Flow, Step, stored_in
 from gristmill._plan.jobs import jobs_before, read_to_the_end, sampled_from, stored_for_columns
 from gristmill._plan.late_values import settle_variables
+from gristmill._plan.limited import limited_of
 from gristmill._plan.lowering import Lowering
 from gristmill._plan.needs import Needs, needs_of
 from gristmill._plan.nodes import (
@@ -57,6 +59,7 @@ from gristmill._plan.saving import Saving, main_function_of, name_in_checkpoint,
 from gristmill._plan.schema import Depth, Resolver
 from gristmill._script import logs, settings, user_warnings
 from gristmill._script.failures import FilesShareTask, KeepsState, Unstorable
+from gristmill._task.intake import take_intake
 from gristmill._worker import plan
 
 # Maximum records that `on_error` may skip per job, unless the place sets `skip_bad_records`.
@@ -97,6 +100,10 @@ class Action:
     feeds_sink: bool = False
     # Whether keys of unknown types are inspected before they are joined or ordered.
     inspects_keys: bool = False
+    # Whether its write has the option `allow_empty`, which also holds for the jobs before the last.
+    allows_empty: bool = False
+    # Whether it only looks at the columns of a source.
+    is_probe: bool = False
 
     def counters(self) -> dict[str, int]:
         return sums_of(self.reports.values())
@@ -120,6 +127,7 @@ class Action:
         They go to the destination in the `output` flags, or else to the returned `Stored`.
         """
         refuse_nesting()
+        self.allows_empty = "--allow-empty" in (output or ())
         with LOCK:
             settle_variables(last)
             captures = [
@@ -269,7 +277,7 @@ class Action:
         place = copy.copy(self.place)
         place._checkpoint = None
         place._is_quiet = True
-        stored = Action(place).run_job(flow, (sink,), output=None, take=take)
+        stored = Action(place, is_probe=True).run_job(flow, (sink,), output=None, take=take)
         self.place._unchecked = place._unchecked
         return stored
 
@@ -292,7 +300,7 @@ class Action:
             ran_in_parallel = is_locally_parallel and not self.is_serial
             # If the first task finds enough records, a function's state does not matter.
             is_state = error._caused_by == KeepsState.caused_by
-            has_known_cause = error._caused_by or error.__cause__
+            has_known_cause = error._caused_by or error.__cause__ or is_accident(error)
             if not ran_in_parallel or (has_known_cause and not is_state):
                 raise
             if not is_state:
@@ -332,7 +340,7 @@ class Action:
         else:
             storage = cluster or shared()
             folder = storage.path("result")
-            arguments = ["--pairs", f"--output={folder}"]
+            arguments = ["--pairs", f"--output={folder}", *flags(allow_empty=self.allows_empty)]
 
         self.reports = {}
         stream = None
@@ -434,7 +442,8 @@ class Action:
         event_count = report["counters"].pop(limits.HAS_EVENTS, 0)
         stored.has_events = bool(event_count)
         call_counts.print_summary(report["counters"])
-        warnings = take_verdicts(report["counters"])
+        drop_verdicts(report["counters"])
+        stored.intake = take_intake(report["counters"])
         self.unprinted.append(report)
         if report["counters"] or report["bad_records"]:
             flag = next(word for word in arguments if word.startswith("--output="))
@@ -460,9 +469,6 @@ class Action:
         if not (stored.has_events or self.place._is_quiet):
             print_summary(self.unprinted, has_no_result=bool(folder))
             self.unprinted = []
-
-        for text in warnings:
-            user_warnings.warn(text)
 
     def run_plan(
         self,
@@ -533,12 +539,14 @@ class Action:
             fingerprints=tasks["fingerprints"],
             dependencies=tasks["dependencies"],
         )
-        description = {**planner.description(), **job_settings}
+        limited = limited_of(planner, place._cluster)
+        description = {**planner.description(), **job_settings, **limited.settings}
+        description["reads"] = list(map(self.with_intake, planner.reads, planner.inputs.values()))
         if caption:
             description["caption"] = caption
         plan_flags = flags(
             plan=json.dumps(description, separators=(",", ":")),
-            checkpoint=saving.folder if saving else None,
+            checkpoint=saving.folder if saving else limited.folder,
             skip_bad_records=max_skipped(functions_with_options) if is_strict else None,
             # A backup attempt would repeat calls that may cost money.
             no_backups=bool(place._cluster and functions_with_options),
@@ -548,9 +556,17 @@ class Action:
         )
         is_serial = self.is_serial and take is not None
         report = self.ship(
-            fields, references, needed_classes, [*plan_flags, *arguments], is_serial, stream
+            fields, references, needed_classes, [*plan_flags, *arguments], is_serial, stream, saving
         )
         return report, saving
+
+    def with_intake(self, read: dict[str, Any], source: Files | Stored) -> dict[str, Any]:
+        """Adds to the settings of an input what it counts as, unless its records decide that."""
+        if self.is_probe:
+            return {**read, "intake": "records"}
+        if isinstance(source, Stored) and source.intake:
+            return {**read, "intake": source.intake}
+        return read
 
     def ship(
         self,
@@ -560,6 +576,7 @@ class Action:
         arguments: list[str],
         is_serial: bool,
         stream: Stream | None,
+        saving: Saving | None,
     ) -> Report:
         """Sends a plan to the interpreters of the action's place, and runs the job."""
         # Imported lazily: a job's interpreter may import this module, and lacks cloudpickle.
@@ -577,7 +594,13 @@ class Action:
                 cleanups.callback(discard, path)
             if place._is_attached:
                 open(path, "wb").close()
-                serve = attached.of_plan(plan.Plan(**fields, local_actors={}))
+                own_plan = plan.Plan(**fields, local_actors={})
+                if saving:
+                    observing = file_events.in_calling_program(
+                        saving.opened_log, own_plan.functions()
+                    )
+                    cleanups.enter_context(observing)
+                serve = attached.of_plan(own_plan)
                 return place._run([*arguments, path], serve)
 
             process = None if place._cluster else plan.Process.current()
@@ -590,13 +613,16 @@ class Action:
             values = sent_values.values_read(references)
             if place._cluster:
                 values = sent_values.changed_by_program(values)
+            variables: dict[str, object] = {"sent": list(map(tuple, values))}
+            if saving:
+                variables["opened"] = saving.opened_log
             caller = plan.Caller(
                 tuple(process) if process else None,
                 argv,
                 settings.changed(),
                 user_warnings.filters(),
                 recursion_limit,
-                {"sent": list(map(tuple, values))},
+                variables,
                 logs.levels(),
             )
             large_files = shipping.write(path, caller, fields, needed_classes, references.roots)
@@ -633,6 +659,11 @@ def stored_versions(last: Node, borrowed: dict[Node, ReadStored]) -> dict[str, i
             for table, version in operation.stored.table_versions.items():
                 versions[table] = min(version, versions.get(table, version))
     return versions
+
+
+def is_accident(error: JobError) -> bool:
+    """Whether the program has refused the result of a job whose tasks have all succeeded."""
+    return WORDS["allow_empty"] in error.advice or WORDS["allow_failures"] in error.advice
 
 
 def max_skipped(functions: list[Function]) -> int:

@@ -26,16 +26,15 @@ notes: dict[str, bool] = {}
 
 
 class GristmillWarning(UserWarning):
-    """A job probably does not do what its author intended. The message suggests the code to write
-    instead.
+    """The category of this package's warnings, such as that a function has logged more records than
+    are passed on.
 
     Examples:
         >>> import warnings
         >>> with warnings.catch_warnings():
         ...     warnings.simplefilter("error", gm.GristmillWarning)
-        ...     gm.from_list(["rye"]).map(int, on_error="skip").collect()
-        Traceback (most recent call last):
-        GristmillWarning: all calls of int have failed, ...
+        ...     gm.from_list(["rye"]).map(len).collect()
+        [3]
     """
 
     __module__ = "gristmill"

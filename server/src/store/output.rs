@@ -140,6 +140,16 @@ impl<S: Store> Output<S> {
         self.folder.path().join("out")
     }
 
+    /// Whether publishing would replace an output that has records.
+    ///
+    /// # Errors
+    /// The bucket cannot be read.
+    pub fn replaces_rows(&self) -> Result<bool, error::Error> {
+        let asked = with_retries::<TokioRuntime, _, _>(|| publish::replaces_rows(&*self.store, &self.name, &self.job));
+        let has_rows = self.runtime.block_on(asked).map_err(|e| unwritable(&self.url, e))?;
+        Ok(self.overwrite && has_rows)
+    }
+
     /// Publishes the output that the job has written. Retries temporary errors of the bucket for up to an hour. `stop`
     /// interrupts the upload and the pauses between retries, but not the steps that make the output visible.
     ///

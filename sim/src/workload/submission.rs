@@ -156,6 +156,7 @@ impl Workload {
         submission.reducers = roll(4) as u32;
         submission.task_bytes = if roll(3) == 0 { MAP_TASK } else { 0 };
         submission.priority = [-100, 0, 100][roll(3)];
+        submission.allows_empty = features.is_new && submission.priority > 0;
         submission.is_compressed = roll(8) == 0 && test.entry.name() != crate::apps::run_ids::NAME;
         submission.needs_large = roll(5) == 0 && features.has_large;
         let no_backups_one_in = if has_calls { 2 } else { 6 };
@@ -276,6 +277,8 @@ pub(crate) struct Submission {
     pub(crate) keep: Option<String>,
     /// Whether it may replace an existing output.
     pub(crate) overwrite: bool,
+    /// Whether it may publish the result of an input without usable records.
+    pub(crate) allows_empty: bool,
     /// Number of bad records that it may skip.
     pub(crate) skip: u64,
     pub(super) reducers: u32,
@@ -324,6 +327,7 @@ impl Submission {
             output,
             keep: None,
             overwrite: false,
+            allows_empty: false,
             skip: test.skip_bad_records,
             reducers: 0,
             task_bytes: 0,
@@ -441,6 +445,7 @@ impl Submission {
             reducers: self.reducers,
             map_task_bytes: self.task_bytes,
             overwrite: self.overwrite,
+            allow_empty: self.allows_empty,
             append: matches!(growth, Some(Growth::Append | Growth::OnlyNew)),
             replace_partitions: growth == Some(Growth::ReplacePartitions),
             only_new: if growth == Some(Growth::OnlyNew) { vec!["*".into()] } else { Vec::new() },
@@ -488,6 +493,16 @@ impl Submission {
             extension.push_str(".gz");
         }
         extension
+    }
+
+    /// Whether all files of one of its inputs are empty.
+    pub(crate) fn has_empty_input(&self) -> bool {
+        self.first_test().inputs.values().any(|files| files.iter().all(|file| file.is_empty()))
+    }
+
+    /// Whether it reads the output of the job before it.
+    pub(crate) fn follows(&self) -> bool {
+        self.before.is_some()
     }
 
     /// Whether an input does not exist.

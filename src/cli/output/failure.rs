@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::error::{ContextKind, ErrorKind};
-use gristmill_engine::error::{Error, Message};
+use gristmill_engine::error::{Accident, Error, Message};
 use gristmill_engine::{codec, input};
 
 use super::{say, stdout};
@@ -162,7 +162,7 @@ impl Failure {
                 Self::Engine(Error::Input(Missing { .. } | NoMatch { .. } | EmptyFolder { .. } | NoObjects { .. })),
                 _,
             ) => "no_input",
-            (Self::Engine(Error::Code(_)), _) => "task",
+            (Self::Engine(Error::Code(_) | Error::Accident(Accident::CallsFailed { .. })), _) => "task",
             #[cfg(feature = "cluster")]
             (Self::Refused(crate::client::ErrorKind::NotFound, _), _) => "no_input",
             #[cfg(feature = "cluster")]
@@ -259,7 +259,7 @@ fn engine_code(error: &Error) -> u8 {
         // for standard input, so there it counts as a job failure.
         Error::Foreign { name, .. } if name == input::STDIN_NAME => 3,
         Error::BadRecord { .. } | Error::Panic { .. } | Error::Code(_) | Error::Segment(_) => 3,
-        Error::Counters { .. } | Error::Unfit { .. } => 3,
+        Error::Counters { .. } | Error::Unfit { .. } | Error::Accident(_) => 3,
         _ => 1,
     }
 }

@@ -100,7 +100,7 @@ impl Jobs {
         let Some(pass) = &job.pass else { return };
         let Some(parent) = self.get_mut(pass.parent) else { return };
         let Some(passes) = &mut parent.passes else { return };
-        Arc::make_mut(passes).ended = Some(JobStatus { spec: None, ..job.status(cx.cluster) });
+        Arc::make_mut(passes).ended = Some(JobStatus { spec: None, ..job.marked_status(cx.cluster) });
         cx.changes.push(Change::Job(pass.parent));
         let has_next_pass = job.state == JobState::Completed && !pass.is_last;
         if parent.has_ended() || has_next_pass {

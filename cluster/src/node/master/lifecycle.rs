@@ -294,6 +294,7 @@ impl<E: MasterEnv> Operations<E> {
     /// Publishes the output of a committing job.
     pub(super) async fn publish(&self, publication: &Publication) -> Result<(), EffectError> {
         self.env.reached(Point::Publishing);
+        self.refuse_accident(publication).await?;
         let cluster = self.state().cluster();
         let decision = self.decision(cluster, publication).await?;
         let before = |operation: &publish::Operation| self.env.reached(Point::before(operation));
@@ -303,7 +304,8 @@ impl<E: MasterEnv> Operations<E> {
         if appends.ok_or_else(ended)? {
             let lost = || never(Reason::Output, "what the job has read of its table is lost", "retry the job");
             let begun = self.begun(publication.owner).await?.ok_or_else(lost)?;
-            let appended = publish::append(self.env.store(), &decision, &begun.append, before).await;
+            let offload = |work: publish::Work| self.env.blocking(work);
+            let appended = publish::append_with(self.env.store(), &decision, &begun.append, offload, before).await;
             appended.map_err(table_failed(&publication.output))?;
             self.env.reached(Point::Published);
             return Ok(());

@@ -10,9 +10,10 @@
 //! - Accounts: `logins` and `users` manage them, `passwords` checks passwords, `gate` checks tokens, `first_user`
 //!   creates the first account, and `audit` keeps the audit log.
 //! - Operations in the store: `lifecycle` plans, publishes and archives jobs, `inputs` lists their inputs, `resume`
-//!   lets a retry skip finished steps, and `expiry` deletes old objects.
+//!   lets a retry skip finished steps, `accidents` protects an output from an empty result, and `expiry` deletes old objects.
 //! - Operators: `backup` backs up the state, `level` raises the feature level, and `notes` provides log messages.
 
+mod accidents;
 mod admission;
 mod audit;
 mod backup;

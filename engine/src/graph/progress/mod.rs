@@ -17,6 +17,7 @@ use crate::mem::multimap::Multimap;
 use crate::row::OutputFormat;
 use crate::stats::Counters;
 use crate::stats::functions::Figures;
+use crate::stats::intake::{self, Intake};
 
 /// A pass to run.
 #[derive(Clone, Debug)]
@@ -100,6 +101,9 @@ pub struct Progress {
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub heaviest: Vec<(Vec<u8>, u64, u32)>,
+    /// The inputs that have lacked records, by their numbers. `counters` has the mark of all inputs together.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    lacking: BTreeMap<usize, Intake>,
     /// Whether the result of each step but the last is also written as text.
     #[serde(rename = "keeps")]
     keeps_steps: bool,
@@ -216,9 +220,13 @@ impl Progress {
         let calls = self.calls(graph);
         let Some(Call { pass, input, folder, .. }) = calls.get(self.round.passes) else { return };
         let step = &graph.steps[pass.step];
+        if let Some(index) = *input {
+            self.add_intake(graph, index, Intake::of(&outcome.counters));
+        }
+
         let round = &mut self.round;
         for (name, count) in &outcome.counters {
-            if name == Join::EXTRA_BYTES_COUNTER {
+            if name == Join::EXTRA_BYTES_COUNTER || intake::is_mark(name) {
                 continue;
             }
             let sum = self.counters.entry(name.clone()).or_default();
@@ -274,6 +282,17 @@ impl Progress {
                 previous.records = converted.records;
             }
         }
+    }
+
+    fn add_intake(&mut self, graph: &Graph, input: usize, intake: Intake) {
+        if intake == Intake::Records {
+            return;
+        }
+
+        self.lacking.insert(input, intake);
+        let of_input = |input| self.lacking.get(&input).copied().unwrap_or(Intake::Records);
+        let intakes: Vec<_> = (0..graph.inputs.len()).map(of_input).collect();
+        Intake::of_inputs(&intakes).mark(&mut self.counters);
     }
 
     /// Ends the current round. `writes` is the output kind of its last pass. `is_last` is true for the job's last step,

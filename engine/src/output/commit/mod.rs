@@ -1,9 +1,12 @@
 //! The output of a job: a folder of parts with a manifest in `_SUCCESS`, and how to read it.
 //!
 //! `pending` builds an output in a hidden folder and publishes it; `target` decides which names a job may write to.
+//! `held` keeps a complete output back until its job is judged, and `durable` syncs one to disk.
 
 #![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "this module writes outputs")]
 
+mod durable;
+mod held;
 mod pending;
 mod target;
 
@@ -18,8 +21,11 @@ use serde::{Deserialize, Serialize};
 use super::PartSummary;
 use crate::codec::{self, Compression};
 use crate::file_system::{self, Entry, FolderLock, LOCK, Wait};
+use crate::stats::intake;
 
-pub(crate) use pending::{Pending, leftover, recover};
+#[doc(hidden)]
+pub use held::Held;
+pub(crate) use pending::{Pending, note_on_leftover, recover};
 pub use target::check;
 
 /// File in the output that lists the skipped bad records.
@@ -86,7 +92,9 @@ impl From<FlatEntry> for PartEntry {
 
 impl Manifest {
     /// The manifest of these parts.
-    pub fn new(app: &str, parts: Vec<PartEntry>, counters: BTreeMap<String, i64>, bad_records: u64) -> Self {
+    pub fn new(app: &str, parts: Vec<PartEntry>, mut counters: BTreeMap<String, i64>, bad_records: u64) -> Self {
+        // The marks depend on the number of tasks.
+        intake::unmark(&mut counters);
         Self {
             version: MANIFEST_VERSION,
             app: app.into(),
@@ -123,6 +131,12 @@ impl Manifest {
             return Err(io::Error::new(io::ErrorKind::InvalidData, e));
         }
         Ok(manifest)
+    }
+
+    /// Whether the output with this content of `_SUCCESS` may have records. Other tools leave that file empty.
+    #[doc(hidden)]
+    pub fn may_list_records(bytes: &[u8]) -> bool {
+        Self::from_bytes(bytes).map_or(true, |manifest| manifest.records > 0)
     }
 
     /// Reads the manifest of an output.

@@ -18,6 +18,7 @@ use gristmill_engine::steps::{Graph, Pass, Work, Writes};
 use gristmill_engine::totals::Results;
 use serde::Deserialize;
 
+use super::task::limit::Limit;
 pub(crate) use join::{ByName, LEFT, RIGHT};
 use native::Native;
 pub(crate) use route::{Doubts, End, Needed, Read, Route, Takes};
@@ -62,6 +63,12 @@ pub(crate) struct Plan {
     pub(crate) feeds_sink: bool,
     /// The argument of `take`: tasks may stop after this many records.
     take: Option<u64>,
+    /// The branches of a union that may stop after `take` records too, by `function_name`.
+    #[serde(default)]
+    limited_branches: Vec<String>,
+    /// The folder of the job's checkpoint in which the tasks of a cluster note how many records they have taken.
+    #[serde(default)]
+    limit_notes: Option<String>,
     /// Whether the Dataset seeds random number generators with the task's number, as `sample` does.
     pub(crate) samples: bool,
     /// The libraries in whose formats the functions get batches.
@@ -97,6 +104,12 @@ pub(crate) struct Limits {
     /// The kinds of tasks, by `function_name`, whose helpers may also run this function.
     #[serde(default)]
     pub(crate) spreads_in: Vec<String>,
+    /// Whether the function is a class with `close`.
+    #[serde(default)]
+    pub(crate) closes: bool,
+    /// Whether its calls may have their effect only in `close`, so that a crash loses finished calls.
+    #[serde(default)]
+    pub(crate) may_buffer: bool,
 }
 
 /// The name of a class, and a digest of its code and its arguments.
@@ -217,10 +230,16 @@ impl Plan {
         self.input(pass).is_some_and(|n| self.graph.inputs[n].format.is_none())
     }
 
-    /// For `take`: the number of records after which the tasks that write the output may stop, and the stage of those
-    /// tasks.
-    pub(crate) fn limit(&self, pass: &Pass) -> Option<(u64, Stage)> {
-        self.take.zip(last_stage(pass))
+    /// For `take`: the limit of the tasks that write the output, or a branch of it.
+    pub(crate) fn limit(&self, pass: &Pass) -> Option<Limit> {
+        let name = function_name(Some(pass), Stage::Map);
+        let is_branch = pass.work.maps() && self.limited_branches.contains(&name);
+        let stage = if is_branch { Stage::Map } else { last_stage(pass)? };
+
+        let mut limit = Limit::new(self.take?, stage);
+        limit.is_branch = is_branch;
+        limit.notes = self.limit_notes.as_ref().map(|folder| format!("{folder}{name}/"));
+        Some(limit)
     }
 
     /// Sets the task size, the parts and the input settings of a pass.
@@ -238,6 +257,7 @@ impl Plan {
 
         if let Some(read) = self.read(pass) {
             job.reads_records = read.is_stored;
+            job.intake = read.intake;
             // The reader of Parquet selects the columns. For other formats, our parser does.
             job.columns = if self.reads_parquet(pass) { read.columns.clone() } else { Vec::new() };
             job.reads_raw = read.is_raw;

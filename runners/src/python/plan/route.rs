@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use gristmill_engine::row::{Batch, Condition, Operator, Value};
+use gristmill_engine::stats::intake::Intake;
 use gristmill_engine::totals::Totals;
 use serde::Deserialize;
 
@@ -162,6 +163,8 @@ pub(crate) struct Read {
     optional: Vec<String>,
     /// An empty batch with the types of those columns, in Arrow's IPC format and hexadecimal.
     optional_types: Option<String>,
+    /// See [`RunnerJob::intake`](gristmill_engine::runner::RunnerJob::intake).
+    pub(super) intake: Option<Intake>,
 }
 
 /// A checkpoint's digests include this text, so it shows a newer setting only if that is in use.
@@ -183,6 +186,7 @@ impl fmt::Debug for Read {
             filters,
             optional,
             optional_types,
+            intake: _,
         } = self;
 
         let mut text = f.debug_struct("Read");

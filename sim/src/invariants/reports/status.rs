@@ -8,7 +8,7 @@ use super::same;
 use crate::apps::{CHANGING, OUTAGE, count_without, killer};
 use crate::causes::Cause;
 use crate::harness::Expected;
-use crate::invariants::no_loss::{CHANGED, UNPUBLISHED, UNSERVED};
+use crate::invariants::no_loss::{CHANGED, EMPTY_INPUT, UNPUBLISHED, UNREADABLE, UNSERVED};
 use crate::invariants::{FinishedRun, Violation, is_one_of, violation};
 use crate::store::UNREACHABLE;
 use crate::workload::{AcceptedJob, CANCELLED, Phases};
@@ -50,6 +50,8 @@ pub(crate) fn is_plausible(id: &str, job: &AcceptedJob, status: &JobStatus) -> R
             (CANCELLED, Reason::Cancelled),
             (UNPUBLISHED, Reason::Output),
             (CHANGED, Reason::Input),
+            (EMPTY_INPUT, Reason::Input),
+            (UNREADABLE, Reason::Input),
             (UNREACHABLE, Reason::Input),
             (UNSERVED, Reason::NoWorker),
             (killer::FAILURE, Reason::TaskFailed),

@@ -13,7 +13,7 @@ use crate::sweep::Scenario;
 use crate::workload::{Phases, Stage};
 
 pub(super) fn all() -> Vec<Scenario> {
-    vec![job(), overwrite(), shared_input(), script(), sequence(), retry(), retry_with_bad_records()]
+    vec![job(), overwrite(), empty_input(), shared_input(), script(), sequence(), retry(), retry_with_bad_records()]
 }
 
 /// A job samples its input, maps, shuffles, and renames its output into place. Its user may cancel it at any moment.
@@ -59,6 +59,27 @@ fn overwrite() -> Scenario {
     let scenario = Scenario::new("overwrite", story).job(with_maps(reference::word_count(), 1));
     let scenario = scenario.job(with_maps(count_without::test("mill"), 1));
     scenario.plan(|plan| plan.copies = true).plan(|plan| plan.users = 2).reaches("an output replaces another")
+}
+
+/// An empty input replaces an output only once its user has said that this is meant.
+fn empty_input() -> Scenario {
+    let story = |stage: Stage| async move {
+        let mut user = stage.user(0).await;
+        let first = stage.submission(0, "out/daily");
+        user.run("first", &first).await;
+        let mut empty = stage.submission(1, "out/daily").replacing(&first);
+
+        stage.begin();
+        let Some((state, _)) = user.run("refused", &empty).await else { return };
+        stage.end();
+        stage.expect(2, "the state of a job whose empty input would replace rows", state, JobState::Failed);
+
+        empty.allows_empty = true;
+        user.run("meant", &empty).await;
+    };
+
+    let scenario = Scenario::new("empty-input", story).job(with_maps(reference::word_count(), 1));
+    scenario.job(reference::word_count().input("void", ""))
 }
 
 /// Two jobs read the same input on one worker, which fetches it once. The first job may be cancelled meanwhile.

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use gristmill_engine::job::Report;
+use gristmill_engine::stats::intake;
 
 use crate::cli::output::one_line;
 
@@ -24,7 +25,7 @@ pub(super) fn text(report: &Report, input_bytes: u64) -> String {
     group(&mut lines, "File Input Format Counters ", [("Bytes Read", input_bytes)]);
     group(&mut lines, "File Output Format Counters ", [("Bytes Written", report.output_bytes)]);
     let mut script_counters: BTreeMap<&str, Vec<(&str, i64)>> = BTreeMap::new();
-    for (name, n) in &report.counters {
+    for (name, n) in report.counters.iter().filter(|(name, _)| !intake::is_mark(name)) {
         // Counters of scripts are named `GROUP:NAME`.
         let (group, name) = name.split_once(':').unwrap_or(("Counters", name));
         script_counters.entry(group).or_default().push((name, *n));

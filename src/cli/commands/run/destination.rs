@@ -1,9 +1,11 @@
-//! The destination of a job's result: standard output, a folder, a table or a bucket. The engine writes directly to the
-//! first two. For a table or a bucket, it writes to a temporary folder, which is appended or uploaded once it is
-//! complete.
+//! The destination of a job's result: standard output, a folder, a table or a bucket. The engine writes directly to
+//! standard output, and to a new folder if the job skips nothing. Otherwise it writes to a temporary folder, which is
+//! published, appended or uploaded once the job is checked for accidents.
 
-use gristmill_engine::job::Target;
-use gristmill_engine::output::commit;
+use gristmill_engine::error::Error;
+use gristmill_engine::job::{Observer, Report, Target};
+use gristmill_engine::output::accident;
+use gristmill_engine::output::commit::{self, Held};
 use gristmill_engine::output::table::folder::Staging;
 
 use super::append::Appending;
@@ -16,6 +18,8 @@ use crate::cli::{buckets, location, signals};
 pub(crate) enum Destination<'f> {
     /// Standard output or a folder.
     Local(&'f JobFlags),
+    /// A folder that appears only once the job is checked, and whether it is synced.
+    Held(Held, bool),
     /// A table in a folder.
     Table(Staging),
     /// A folder in a bucket.
@@ -44,6 +48,42 @@ impl<'f> Destination<'f> {
         }
     }
 
+    /// Holds the output of a local folder back, if the job could have an accident.
+    pub(crate) fn hold(self) -> Result<Self, Failure> {
+        let Self::Local(flags) = self else { return Ok(self) };
+        let Some(path) = flags.folder() else { return Ok(self) };
+        match Held::begin(path, flags.overwrite, flags.skip_bad_records)? {
+            Some(held) => Ok(Self::Held(held, flags.sync)),
+            None => Ok(self),
+        }
+    }
+
+    /// Fails if the result of a finished job is an accident.
+    pub(crate) fn judge(
+        &self,
+        report: &Report,
+        appending: Option<&Appending>,
+        allows_empty: bool,
+    ) -> Result<(), Failure> {
+        let Some(accident) = accident::find(&report.counters, report.output_records, allows_empty) else {
+            return Ok(());
+        };
+        if accident.needs_rows_at_stake() && !self.replaces_rows(appending, report.output_records)? {
+            return Ok(());
+        }
+        Err(Error::Accident(accident).into())
+    }
+
+    fn replaces_rows(&self, appending: Option<&Appending>, written: u64) -> Result<bool, Failure> {
+        Ok(match (self, appending) {
+            (_, Some(appending)) => appending.append.replaces_rows(written),
+            (Self::Held(held, _), None) => held.replaces_rows(),
+            #[cfg(feature = "objects")]
+            (Self::Bucket(output), None) => output.replaces_rows()?,
+            _ => false,
+        })
+    }
+
     /// Fails if the job could not write its output to the destination in `flags`.
     pub(crate) fn check(flags: &'f JobFlags) -> Result<(), Failure> {
         match (Self::open(flags)?, flags.folder()) {
@@ -59,6 +99,7 @@ impl<'f> Destination<'f> {
                 Some(path) => Target::Folder { path: path.into(), overwrite: flags.overwrite },
                 None => Target::Writer(Box::new(stdout::open()?)),
             },
+            Self::Held(held, _) => Target::Folder { path: held.folder(), overwrite: false },
             Self::Table(staging) => Target::Folder { path: staging.folder(), overwrite: false },
             #[cfg(feature = "objects")]
             Self::Bucket(output) => Target::Folder { path: output.folder(), overwrite: false },
@@ -76,13 +117,17 @@ impl<'f> Destination<'f> {
             };
             write().map_err(|source| Failure::File { action: "write", path: path.clone(), source })?;
         }
-        self.publish(Some(appending))
+        self.publish(Some(appending), &())
     }
 
-    /// Publishes the output of a completed job in a bucket, or adds it to its table. The engine has already published
-    /// all other kinds of output.
-    pub(crate) fn publish(self, appending: Option<&Appending>) -> Result<(), Failure> {
+    /// Publishes the output of a completed job, or adds it to its table, unless the engine has already published it.
+    pub(crate) fn publish(self, appending: Option<&Appending>, observer: &dyn Observer) -> Result<(), Failure> {
         match (self, appending) {
+            (Self::Held(held, sync), _) => {
+                if let Some(note) = held.publish(sync)? {
+                    observer.note(&note);
+                }
+            }
             (Self::Table(staging), Some(Appending { append, job })) => staging.commit(append, job)?,
             #[cfg(feature = "objects")]
             (Self::Bucket(output), Some(Appending { append, job })) => output.append(append, job, &signals::STOP)?,

@@ -4,6 +4,7 @@
 mod append;
 #[cfg(feature = "scripts")]
 pub(crate) mod check;
+mod compare;
 pub(crate) mod destination;
 pub(crate) mod explain;
 pub(crate) mod limits;
@@ -18,13 +19,14 @@ use std::time::Instant;
 use clap::{ArgMatches, FromArgMatches};
 use gristmill_engine::exec::Threads;
 use gristmill_engine::input::{Input, Listing};
-use gristmill_engine::job::{Context, Job, Observer, Options, Report};
+use gristmill_engine::job::{Context, Job, Observer, Options, Report, Target};
 use gristmill_engine::mem::limit;
 use gristmill_engine::output::commit;
 use gristmill_engine::output::table::{self, Care};
 use gristmill_engine::registry::{Entry, Files};
 use gristmill_engine::row::OutputFormat;
 use gristmill_engine::scratch::TempFolder;
+use gristmill_engine::stats::intake;
 use gristmill_engine::steps::Steps;
 use gristmill_engine::steps::flags::Request;
 use gristmill_engine::steps::local::LocalJob;
@@ -73,6 +75,7 @@ impl UnlistedJob {
 
         let request = Request::new(matches, flags.has_inputs()).map_err(Failure::Usage)?;
         flags.check(request.keep.is_some())?;
+        crate::cli::across_rows::check_app(&flags.table, entry.name())?;
         let job = entry.job(matches, Files::Here)?;
         Ok(Self {
             app: entry.name().into(),
@@ -114,6 +117,9 @@ impl UnlistedJob {
         let (listing, named, appending) = list_inputs(&flags, &request.inputs, job.care()).map_err(or_interrupted)?;
         if let Some(appending) = &appending {
             job.keep_schema(appending.append.schema());
+        }
+        if !flags.table.only_new.is_empty() {
+            job.trace_inputs();
         }
 
         let prints_parquet = job.output_format() == Some(OutputFormat::Parquet) && flags.folder().is_none();
@@ -210,7 +216,7 @@ impl PreparedJob {
         let context = Context { exec: &exec, observer, stop: &signals::STOP };
         let inputs = std::mem::take(&mut self.listing.inputs);
         let run = || {
-            let destination = Destination::open(&self.flags)?;
+            let destination = Destination::open(&self.flags)?.hold()?;
             let app = &*self.app;
             let options = &self.options;
             let report = match self.steps(&context)? {
@@ -218,10 +224,18 @@ impl PreparedJob {
                 Some(steps) => {
                     let inputs = steps.graph.assign(self.named.clone(), inputs).map_err(Failure::Usage)?;
                     let keep = self.request.keep.as_ref().map(|folder| (Path::new(folder), self.flags.overwrite));
-                    LocalJob { app, steps: &steps, inputs, options, keep }.run(destination.target()?, &context)?
+                    let job = LocalJob { app, steps: &steps, inputs, options, keep };
+                    // The steps must not be kept in the real output either.
+                    if let (Destination::Held(..), Some(path)) = (&destination, self.flags.folder()) {
+                        job.check(&Target::Folder { path: path.into(), overwrite: self.flags.overwrite })?;
+                    }
+                    job.run(destination.target()?, &context)?
                 }
             };
-            destination.publish(self.appending.as_ref())?;
+            if self.job.care().is_none() {
+                destination.judge(&report, self.appending.as_ref(), self.flags.table.allow_empty)?;
+            }
+            destination.publish(self.appending.as_ref(), observer)?;
             Ok(report)
         };
         run().map_err(or_interrupted)
@@ -247,7 +261,9 @@ impl PreparedJob {
             Some(steps) => self.flags.table.check_joins(&steps.graph)?,
             None => self.request.without_steps().map_err(Failure::Usage)?,
         }
-        Ok(steps)
+
+        let records_inputs = !self.flags.table.only_new.is_empty();
+        Ok(if records_inputs { steps.map(Steps::tracing_inputs) } else { steps })
     }
 
     /// Prints what the job would do.
@@ -327,7 +343,8 @@ fn run_and_report(
     let time = begun.elapsed();
     display.end();
 
-    let report = result?;
+    let mut report = result?;
+    intake::unmark(&mut report.counters);
     notes.extend(observer.take_notes());
     let summary = Summary {
         app,
