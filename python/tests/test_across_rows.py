@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from pathlib import Path
 from typing import Any, Callable
 
 import gristmill as gm
@@ -84,3 +85,11 @@ def test_the_app_distinct_is_refused_too() -> None:
     assert (refused.returncode, "--per-run" in refused.stderr, os.path.exists("table")) == (2, True, False)
     succeeds(*words, "--per-run")
     assert gm.read_text("table").count() == 1
+
+
+def test_a_job_file_cannot_join_two_inputs_that_grow() -> None:
+    arrive("monday", 1, 1)
+    Path("job.py").write_text("inputs = ['a', 'b']\nsteps = [step(map=lambda _, line: [(line, 1)], join=lambda key, a, b: [(key, a)])]\n")
+    words = ["run", "python", "job.py", "--input=a=logs", "--input=b=logs", "-o", "table", "--append", "--only-new=a"]
+    assert "two sides that grow" in command(*words, "--only-new=b").stderr
+    succeeds(*words)

@@ -43,6 +43,7 @@ def ids(rows: gm.Dataset[Any]) -> list[int]:
     return sorted(row["id"] for row in rows)
 
 
+@pytest.mark.slow
 def test_rotated_logs_are_added_once(place: str) -> None:
     """As logrotate does it with `rotate 2` and `delaycompress`."""
     log = f"{place}/logs/events.jsonl"
@@ -66,11 +67,8 @@ def test_random_renames_never_change_the_rows() -> None:
     files: dict[str, bytes] = {}
     for day in range(8):
         # Each file goes to a name that another may just have left.
-        moved = {}
-        for data, name in zip([*files.values(), lines(day, day)], chance.sample(names, day + 1)):
-            moved[name] = data
+        files = dict(zip(chance.sample(names, day + 1), [*files.values(), lines(day, day)]))
         shutil.rmtree("logs", ignore_errors=True)
-        files = moved
         for name, data in files.items():
             write(name, data)
         assert night(moved=True) == sorted(2 * list(range(day + 1)))
@@ -133,6 +131,7 @@ def test_other_spellings_of_a_folder_match_the_same_files() -> None:
     assert succeeds("run", "sort", "logs", "./logs/a.json", "link/", os.path.abspath("logs")) == lines(1).decode()
 
 
+@pytest.mark.slow
 def test_an_output_without_a_record_of_its_inputs_needs_an_answer(place: str) -> None:
     first = write(f"{place}/logs/a.json", lines(1))
     gm.read_json(f"{place}/logs").write_parquet(f"{place}/table")

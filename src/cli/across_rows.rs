@@ -1,13 +1,13 @@
 //! Refuses to append only new files with a job that looks across rows, such as `distinct`. It would not see the rows of
 //! earlier runs, so the table would differ from the output of one job over all files.
 //!
-//! This knows the built-in app and the operations of Rust's Datasets. The Python package checks its own plans, and the
+//! This knows the built-in app, joins, and the operations of Rust's Datasets. The Python package checks its own plans, and the
 //! meaning of a reducer that a user has written is unknown.
 
 use std::collections::BTreeSet;
 
 use gristmill_engine::error::Advice;
-use gristmill_engine::steps::Graph;
+use gristmill_engine::steps::{Graph, Join, Step};
 
 use super::flags::{ALL_INPUTS, AppendFlags};
 use super::output::Failure;
@@ -25,7 +25,7 @@ const BY_KEY: [&str; 8] = [
 ];
 
 pub(crate) fn check_app(flags: &AppendFlags, app: &str) -> Result<(), Failure> {
-    if is_checked(flags) && app == "distinct" { Err(refusal(app)) } else { Ok(()) }
+    if is_checked(flags) && app == "distinct" { Err(misses_rows(app)) } else { Ok(()) }
 }
 
 pub(crate) fn check_steps(flags: &AppendFlags, graph: &Graph) -> Result<(), Failure> {
@@ -36,20 +36,35 @@ pub(crate) fn check_steps(flags: &AppendFlags, graph: &Graph) -> Result<(), Fail
     let grows = |input: &&str| flags.only_new.iter().any(|name| name == ALL_INPUTS || name == input);
     let mut growing: BTreeSet<&str> = graph.inputs.iter().map(|input| input.name.as_str()).filter(grows).collect();
     for step in &graph.steps {
-        let growing_sources = step.sources.iter().filter(|source| growing.contains(source.name.as_str())).count();
-        if growing_sources == 0 {
+        let sides: Vec<bool> = step.sources.iter().map(|source| growing.contains(source.name.as_str())).collect();
+        if !sides.contains(&true) {
             continue;
         }
 
-        if step.join.is_some() && growing_sources > 1 {
-            return Err(refusal("a join of two sides that grow"));
-        }
-        if let Some((operation, _)) = step.name.rsplit_once('-')
-            && BY_KEY.contains(&operation)
-        {
-            return Err(refusal(operation));
-        }
+        check_step(step, &sides)?;
         growing.insert(&step.name);
+    }
+    Ok(())
+}
+
+/// `sides` says for each source of the step whether it grows.
+fn check_step(step: &Step, sides: &[bool]) -> Result<(), Failure> {
+    let operation = step.name.rsplit_once('-').map_or("", |(operation, _)| operation);
+    if BY_KEY.contains(&operation) {
+        return Err(misses_rows(operation));
+    }
+
+    let repeats_rows = match (step.join, operation, sides) {
+        (Some(_), _, [true, true]) | (_, "full_join", [true, true]) => {
+            return Err(misses_rows("a join of two sides that grow"));
+        }
+        (Some(Join::Left), _, [false, _]) | (Some(Join::Right), _, [_, false]) => true,
+        (_, "full_join" | "union" | "concat", _) => sides.contains(&false),
+        _ => false,
+    };
+    if repeats_rows {
+        let step = &step.name;
+        return Err(refusal(&format!("step {step} would add rows of the side that does not grow again in each run")));
     }
     Ok(())
 }
@@ -58,7 +73,10 @@ fn is_checked(flags: &AppendFlags) -> bool {
     flags.append && !flags.only_new.is_empty() && !flags.per_run
 }
 
-fn refusal(operation: &str) -> Failure {
-    let advice = Advice::RebuildOrPerRun;
-    Failure::Usage(format!("{operation} would see only the new files, and not the rows of earlier runs; {advice}"))
+fn misses_rows(operation: &str) -> Failure {
+    refusal(&format!("{operation} would see only the new files, and not the rows of earlier runs"))
+}
+
+fn refusal(problem: &str) -> Failure {
+    Failure::Usage(format!("{problem}; {}", Advice::RebuildOrPerRun))
 }
