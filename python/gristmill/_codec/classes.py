@@ -32,6 +32,8 @@ class Collected(Dict[str, type]):
 
 by_token: dict[str, type] = {}
 tokens: dict[type, str] = {}
+# In an interpreter of a job: the classes of the current plan, by token.
+of_plan: dict[str, type] = {}
 # In the process that starts jobs: collects the classes that are pickled, by token. None in all
 # other interpreters.
 collected_classes: Collected | None = None
@@ -71,7 +73,30 @@ def token_of(cls: type) -> str | None:
 
 
 def class_of(token: str) -> type:
-    return by_token[token]
+    """A notebook numbers a class anew whenever it defines it. So a saved call may have another
+    token than today's class of that name.
+    """
+    if token in of_plan:
+        return of_plan[token]
+
+    for cls in (latest_like(token, of_plan), by_token.get(token)):
+        if cls is not None:
+            return cls
+    return latest(token)
+
+
+def latest_like(token: str, classes: dict[str, type]) -> type | None:
+    name, _, _ = token.rpartition("#")
+    namesakes = [other for other in classes if other.rpartition("#")[0] == name]
+    return classes[max(namesakes, key=lambda other: (len(other), other))] if namesakes else None
+
+
+def latest(token: str) -> type:
+    cls = latest_like(token, by_token)
+    if cls is None:
+        name, _, _ = token.rpartition("#")
+        raise LookupError(f"a saved result has the class {name}, which this job lacks")
+    return cls
 
 
 # Keep this module name: stored pickles and all released packages use it to refer to the function.
