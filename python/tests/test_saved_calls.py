@@ -205,21 +205,6 @@ def test_a_job_says_what_it_has_reused_and_why_it_calls(capsys: pytest.CaptureFi
     assert "made 3, because it has changed\n" in changed
 
 
-@pytest.mark.parametrize("method", ["map", "map_batches"])
-def test_failed_calls_are_tried_again_on_request(method: str) -> None:
-    def fragile(value: Any) -> Any:
-        if value in (2, [2], [1, 2], [2, 3], [1, 2, 3]) and os.path.exists("outage"):
-            raise OSError("unavailable")
-        return value
-
-    numbers = getattr(gm.from_list([1, 2, 3], parts=1), method)(fragile, on_error="skip", version="1")
-    Path("outage").touch()
-    for retry_failed, expected in ((False, [1, 3]), (False, [1, 3]), (True, [1, 2, 3]), (False, [1, 2, 3])):
-        with gm.local(checkpoint="kept", retry_failed=retry_failed):
-            assert numbers.collect() == expected
-        Path("outage").unlink(missing_ok=True)
-
-
 def test_the_calls_of_a_function_over_arrow_batches_are_saved(capsys: pytest.CaptureFixture[str]) -> None:
     pytest.importorskip("pyarrow")
     rows = gm.from_list([{"a": 1}]).map_batches(lambda batch: batch, format="pyarrow", version="1")

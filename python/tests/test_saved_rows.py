@@ -101,7 +101,7 @@ def test_only_the_rows_that_have_failed_are_tried_again(on_error: Any, options: 
         assert [entry["record"] for entry in inverted.skipped] == [{"n": 2}]
 
     os.unlink(outage)
-    with gm.local(checkpoint="kept", retry_failed=True):
+    with gm.local(checkpoint="kept"):
         assert [row["m"] for row in inverted.collect()] == [-1, -2, -3]
     assert noted() == ["[1]", "[3]", "[2]"]
 

@@ -230,6 +230,8 @@ pub(super) struct Outcome {
     pub(super) bad: Vec<(usize, String, Vec<u8>)>,
     /// The number of parts that its pairs are divided among.
     pub(super) parts: u32,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) file_ends: Vec<super::FileEnd>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -255,7 +257,7 @@ impl KeptTask<'_> {
         &self,
         out: &mut Spool,
         input: impl FnOnce() -> Result<Digest, Error>,
-        accepts: impl FnOnce(&mut Counters) -> bool,
+        accepts: impl FnOnce(&mut Outcome) -> bool,
     ) -> Result<Option<Outcome>, Error> {
         let mut head = match self.read(out) {
             Ok(head) => head,
@@ -274,7 +276,7 @@ impl KeptTask<'_> {
             lock(self.tally).other_input += 1;
             return Ok(None);
         }
-        if !accepts(&mut head.outcome.counters) {
+        if !accepts(&mut head.outcome) {
             return Ok(None);
         }
 

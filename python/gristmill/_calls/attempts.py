@@ -22,7 +22,7 @@ from typing import Callable, Iterator
 
 from gristmill._calls.awaiting import READY, awaited
 from gristmill._calls.copies import Held, restored, snapshot
-from gristmill._calls.function import FLAT, Function, halves
+from gristmill._calls.function import FLAT, Function, ResultsOf, halves
 from gristmill._calls.responses import PAUSE, retry_after
 from gristmill._calls.service import Gate
 from gristmill._calls.verdicts import Verdict
@@ -129,9 +129,15 @@ class Attempts:
     gate: Gate | None = None
 
     def __init__(
-        self, function: Function, call: UserFunction, scope: Scope, may_restart: bool
+        self,
+        function: Function,
+        call: UserFunction,
+        results_of: ResultsOf,
+        scope: Scope,
+        may_restart: bool,
     ) -> None:
-        """`call` is the function, or the instance of its class.
+        """`call` is the function, or the instance of its class. `results_of` is one of the
+        function's.
 
         With `may_restart`, large results are streamed before the call ends. If the call then fails,
         the task restarts.
@@ -140,11 +146,13 @@ class Attempts:
         self.call = call
         self.scope = scope
         self.may_restart = may_restart
-        self.results_of = function.results_of
+        self.results_of = results_of
         self.is_flat = function.method in FLAT
         self.may_fail = bool(function.retries or function.skips)
         # The copy of a record that the last retry has got, until `called_with` takes it.
         self.retried: list[Record] = []
+        # While a batch is halved: the index in it of the current part's first row.
+        self.first_row = 0
 
     def called_with(self, record: Record) -> Record:
         """The object that the last attempt for a record has got. Call it once for each record."""
@@ -172,7 +180,7 @@ class Attempts:
         may_fail = self.may_fail
         verdict = self.verdict
         is_direct = not (self.function.timeout or self.gate) and self.function.reads is None
-        is_plain_map = self.function.method == "map" and is_direct
+        is_plain_map = self.function.method == "map" and is_direct and not self.function.returns
         needs_snapshot = may_fail and not position
         for record in records:
             original = record
@@ -311,10 +319,7 @@ class Attempts:
         if not self.function.skips:
             raise error
         if self.function.is_divisible and len(record) > 1:
-            smaller_batches = [half for half, _ in halves(record)]
-            for _ in smaller_batches:
-                self.function.count_retry()
-            return self.held(self.apply(smaller_batches), must_end=False)
+            return self.held(self.results_of_halves(record), must_end=False)
 
         reason = reason_of(error)
         if self.gate:
@@ -324,7 +329,14 @@ class Attempts:
         if self.complete_skip:
             skip = self.complete_skip(skip)
         self.scope.skip(skip)
-        return self.function.results_of_failure(record)
+        return self.function.results_of_failure(record, self.first_row)
+
+    def results_of_halves(self, batch: Record) -> Iterator[Record]:
+        first_row = self.first_row
+        for half, self.first_row in halves(batch, first_row):
+            self.function.count_retry()
+            yield from self.results((half,), position=None)
+        self.first_row = first_row
 
 
 def expire(*_: object) -> None:

@@ -240,7 +240,7 @@ class Concurrent:
         """
         self.function = function
         self.service = service
-        self.results_of = function.results_of
+        self.results_of = function.checked_results_of
         self.is_flat = function.method in FLAT
         self.lanes: dict[tuple[int, ...], Lane] = {}
         self.all_threads = Lane(MAX_THREADS)
@@ -347,6 +347,7 @@ class Concurrent:
         return Lane(slots, threads)
 
     def queue(self, call: UserFunction, piece: Piece, calls: Calls[T]) -> None:
+        self.service.succeeded += piece.reused
         if piece.lane not in self.lanes:
             self.lanes[piece.lane] = self.new_lane(piece)
         lane = self.lanes[piece.lane]
@@ -398,7 +399,8 @@ class Concurrent:
         profile.add(profile.name_of(call), line="", seconds=now - self.profiled_until)
         self.profiled_until = now
 
-    async def attempts(self, call: UserFunction, lane: Lane, item: Item) -> Ended:
+    async def attempts(self, call: UserFunction, lane: Lane, item: Item, row: int = 0) -> Ended:
+        """For a part of a halved batch, `row` is the index of its first row in the whole batch."""
         function = self.function
         try:
             for retry in itertools.count():
@@ -439,10 +441,10 @@ class Concurrent:
             record = unpacked(item.data)
             parts = []
             if function.is_divisible:
-                for half, _ in halves(record):
+                for half, first_row in halves(record, row):
                     function.count_retry()
                     half_item = Item(packed(half, is_batch=True), item.file, key=b"")
-                    part = await self.attempts(call, lane, half_item)
+                    part = await self.attempts(call, lane, half_item, first_row)
                     parts.append(part.results)
                     tally = part.scope.take()
                     scope.add(tally)
@@ -451,7 +453,7 @@ class Concurrent:
                 self.service.give_up(skip_reason)
                 skip = skip_of(function, skip_reason, item.file, record)
                 scope.skip(skip)
-                parts.append(pack_all(function.results_of_failure(record)))
+                parts.append(pack_all(function.results_of_failure(record, row)))
             return Ended(itertools.chain.from_iterable(parts), scope)
         except BaseException as error:
             return failed_call(error)

@@ -102,17 +102,19 @@ class Piece(NamedTuple):
     # units, or with a rate: a number for the task's attempt, its units, and all units.
     lane: tuple[int, ...] = ()
     limit: int = 0
+    # For `max_failures`: the records whose saved calls the job has reused since its last piece.
+    reused: int = 0
 
     def packed(self) -> bytes:
         # marshal accepts only plain tuples.
         items = list(map(tuple, self.items))
-        return marshal.dumps((items, self.lane, self.limit))
+        return marshal.dumps((items, self.lane, self.limit, self.reused))
 
 
 def piece_of(data: bytes | memoryview) -> Piece:
-    plain_items, lane, limit = marshal.loads(data)
+    plain_items, *other_fields = marshal.loads(data)
     items = list(map(Item._make, plain_items))
-    return Piece(items, lane, limit)
+    return Piece(items, *other_fields)
 
 
 def gather(

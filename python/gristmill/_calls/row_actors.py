@@ -54,6 +54,7 @@ class RowActors(Actors):
         elif self.saved_calls:
             self.looked_up = None, self.saved_calls.key_of_rows(new_rows, position)
         super().write_record(new_rows)
+        self.rows_added += len(record) - len(new_rows)
 
         self.current.bytes += len(found.batch)
         self.current.bytes += sum(len(value[0]) for value in values if value is not MISSING)

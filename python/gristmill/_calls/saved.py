@@ -9,16 +9,17 @@ from __future__ import annotations
 import copy
 import functools
 from collections import deque
-from itertools import islice
+from itertools import chain, islice
 from operator import itemgetter
 from typing import Any, Callable, Iterator, Mapping, NamedTuple, Sequence
 
-from gristmill._calls import arguments, tables
+from gristmill._calls import arguments, opened, partial, tables
 from gristmill._calls.copies import unpacked
 from gristmill._calls.function import Function
 from gristmill._calls.outcomes import Outcome
 from gristmill._calls.released import Journal
 from gristmill._calls.tables import MISSING, Key, Saved, Table
+from gristmill._codec.declared_results import Returns
 from gristmill._script.values import PLAIN
 from gristmill._task.frames import Up
 from gristmill._task.task import Task
@@ -60,7 +61,7 @@ UNSAVED = (
 class Policy(NamedTuple):
     """How a job uses its checkpoint."""
 
-    # Whether batches in which some records have failed are called again.
+    # Whether the failed rows of a saved batch are called again.
     retries_failed: bool = False
     # Whether the calling program reads the counters of calls. Earlier releases would print them.
     counts_calls: bool = False
@@ -145,13 +146,18 @@ class SavedCalls:
         function: Function | None,
         released: Journal | None,
         policy: Policy,
+        returns: Returns | None,
     ) -> None:
-        """New calls go to `table`. `function` is None for a stage of functions without options."""
+        """New calls go to `table`. `function` is None for a stage of functions without options.
+
+        `returns` has the types that the stage's last function declares.
+        """
         self.task = task
         self.table = table
         self.function = function
         self.released = released
         self.policy = policy
+        self.returns = returns
         self.is_simple = table.method in SIMPLE_METHODS
         self.is_batched = table.method in ("batches", "map_batches", "map_groups")
 
@@ -161,6 +167,9 @@ class SavedCalls:
         self.ahead: deque[Any] = deque()
         self.has_reused = False
         self.reused = 0
+        # For `map_batches`: the numbers of the batches that were looked up, and of their rows.
+        self.batches = 0
+        self.batched_rows = 0
         self.has_announced_calls = False
         self.has_announced_unsaved = False
 
@@ -193,9 +202,9 @@ class SavedCalls:
         if other.function != table.function or other.settings != table.settings:
             return False
 
-        if other.failed_with:
-            if self.policy.retries_failed or other.failed_with != self.failed_with:
-                return False
+        keeps_failures = other.failed_with and not self.policy.retries_failed
+        if keeps_failures and other.failed_with != self.failed_with:
+            return False
 
         # An edit under the same version may read other fields. A declaration changes the argument.
         is_declared = other.is_declared or table.is_declared
@@ -262,26 +271,100 @@ class SavedCalls:
         if not self.listing.usable:
             return [MISSING] * len(records)
 
-        streams = self.task.streams
-        (table_id, table), *others = self.listing.usable
-        values = tables.take(streams, table_id, self.arguments_in(table, records, position))
-        for table_id, table in others:
-            indexes = [index for index, value in enumerate(values) if value is MISSING]
-            wanted = self.arguments_in(table, records, position) if indexes else []
-            while indexes:
-                taken = tables.take(streams, table_id, [wanted[index] for index in indexes])
-                for index, value in zip(indexes, taken):
-                    values[index] = value
-                del indexes[: len(taken)]
+        values = self.take_values(records, position)
+        if self.may_be_unusable(records, values):
+            for index, value in enumerate(values):
+                one_record = records[index : index + 1]
+                # A later call for the same argument may have given an answer.
+                while value is not MISSING and not self.is_usable(one_record, value):
+                    (value,) = self.take_values(one_record, position)
+                values[index] = value
 
         self.count_reused(len(values) - values.count(MISSING))
         return values
 
+    def take_values(self, records: Any, position: str) -> list[Any]:
+        streams = self.task.streams
+        (table_id, table), *others = self.listing.usable
+        values = opened.take(streams, table_id, self.arguments_in(table, records, position))
+        for table_id, table in others:
+            indexes = [index for index, value in enumerate(values) if value is MISSING]
+            wanted = self.arguments_in(table, records, position) if indexes else []
+            while indexes:
+                taken = opened.take(streams, table_id, [wanted[index] for index in indexes])
+                for index, value in zip(indexes, taken):
+                    values[index] = value
+                del indexes[: len(taken)]
+        return values
+
+    def may_be_unusable(self, records: Any, values: list[Any]) -> bool:
+        if not (self.returns and self.function and self.function.saves_rows):
+            return bool(self.returns) or self.table.method == "map_batches"
+
+        # Checking rows together is far quicker. Their other cells do not matter here.
+        results = [value[0] for value in values if value is not MISSING]
+        if not results:
+            return False
+        return not self.returns.fit(self.function.results_of_rows(records[: len(results)], results))
+
+    def is_usable(self, one_record: Any, value: Any) -> bool:
+        """`one_record` is a list of the value's record, or a batch of its row."""
+        if self.function and self.function.saves_rows:
+            assert self.returns
+            result, _ = value
+            return self.returns.fit(self.function.results_of_rows(one_record, [result]))
+
+        (record,) = one_record
+        return self.is_answer(record, self.outcome_of(record, value))
+
+    def is_answer(self, record: Record, outcome: Outcome) -> bool:
+        """Whether a saved outcome spares a call, at least for some rows of a batch."""
+        if self.has_retried_failures(outcome):
+            if self.table.method != "map_batches" or not self.stretches(record, outcome):
+                return False
+        return self.fits(outcome)
+
+    def fits(self, outcome: Outcome) -> bool:
+        """Whether the results fit `returns`, which is no part of a call's identity."""
+        if not self.returns:
+            return True
+        return self.returns.fit(chain(map(unpacked, outcome.results), outcome.rest or ()))
+
+    def has_retried_failures(self, outcome: Outcome) -> bool:
+        _, skips = outcome.tally
+        return bool(skips) and self.policy.retries_failed
+
+    def stretches(self, batch: Record, outcome: Outcome) -> list[Outcome | int] | None:
+        return partial.stretches(batch, outcome, adds_column=self.table.column is not None)
+
+    def parts_of(
+        self, record: Record, saved: Outcome, position: str = ""
+    ) -> Iterator[tuple[Record, Outcome | None]]:
+        """Yields a record with its saved outcome, unless it is a batch with failed rows.
+
+        Then it yields the outcomes between these, and each of them as a batch. Such a batch has
+        None for its outcome until a later call has succeeded.
+        """
+        if not self.has_retried_failures(saved):
+            yield record, saved
+            return
+
+        for stretch in self.stretches(record, saved) or ():
+            if isinstance(stretch, Outcome):
+                yield record, stretch
+            else:
+                row = record[stretch : stretch + 1]
+                yield row, self.take(row, position)
+
     def take(self, record: Record, position: str = "") -> Outcome | None:
         """The outcome of a saved call. Call it once for each record, in order."""
+        if self.table.method == "map_batches":
+            self.batches += 1
+            self.batched_rows += len(record)
+
         if self.released and self.released.unused:
             outcome = self.released.find(record, self.task.scope.file, position)
-            if outcome:
+            if outcome and self.is_answer(record, outcome):
                 self.count_reused(1)
                 return outcome
 
@@ -296,6 +379,14 @@ class SavedCalls:
         while len(values) < len(batch):
             values += self.look_up(batch[len(values) :], position)
         return values
+
+    def take_reused_records(self) -> int:
+        """For how many records the tasks on this machine have reused calls since one last asked."""
+        ids = [table_id for table_id, _ in self.listing.usable]
+        calls: int = tables.ask_about(self.task.streams, {"reused": ids}) if ids else 0
+        if not self.batches:
+            return calls
+        return calls * self.batched_rows // self.batches
 
     def look_ahead(self, first: Record, records: Iterator[Record]) -> bool:
         """Looks up the next records at once, if possible. Returns whether `first` has a call."""

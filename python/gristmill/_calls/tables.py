@@ -13,7 +13,7 @@ import itertools
 import json
 import marshal
 import struct
-from typing import Any, NamedTuple, Sequence
+from typing import Any, NamedTuple, Sequence, Tuple
 
 from gristmill._calls.arguments import of_record
 from gristmill._calls.copies import unpacked
@@ -38,6 +38,8 @@ MADE = "gristmill calls made"
 REUSED = "gristmill calls reused"
 # Numbers the calls of a task in the order of their records.
 NUMBERS = itertools.count()
+# The files on which a call depends: see `opened.py`.
+Files = Tuple[Tuple[str, str, str], ...]
 
 
 class Table(NamedTuple):
@@ -62,7 +64,7 @@ class Table(NamedTuple):
     # What its calls have used besides their argument: `FILE` if they have called `input_file`, and
     # `POSITION` if they have drawn seeded random numbers.
     context: str = ""
-    # For batches in which some records have failed: the options that decided so.
+    # For batches in which some records have failed (`partial.py`): the options that decided so.
     failed_with: str = ""
     # For `map`: whether its calls have changed their record. `with_column` would show that.
     changes_records: bool = False
@@ -157,7 +159,13 @@ def write(
     arguments: Sequence[bytes],
     values: Sequence[Any],
     numbers: Sequence[int],
+    files: Files = (),
 ) -> None:
+    if files:
+        from gristmill._calls import opened
+
+        values = opened.with_files(streams, ticket, files, values)
+
     description = description_of(table).encode()
     packed_values = list(map(marshal.dumps, values, itertools.repeat(MARSHAL_VERSION)))
     streams.write(
@@ -171,7 +179,14 @@ def write(
     )
 
 
-def save(streams: Streams, ticket: int, packed_key: bytes, outcome: Outcome, context: str) -> None:
+def save(
+    streams: Streams,
+    ticket: int,
+    packed_key: bytes,
+    outcome: Outcome,
+    context: str,
+    files: Files = (),
+) -> None:
     """Saves an outcome, unless its call has failed for all of its records.
 
     `ticket` identifies an actor's piece. For `context`, see `Table`.
@@ -186,7 +201,7 @@ def save(streams: Streams, ticket: int, packed_key: bytes, outcome: Outcome, con
         table = table._replace(context=FILE)
 
     if key.rows:
-        return save_rows(streams, ticket, table, key, outcome)
+        return save_rows(streams, ticket, table, key, outcome, files)
 
     _, skips = outcome.tally
     if skips:
@@ -196,10 +211,12 @@ def save(streams: Streams, ticket: int, packed_key: bytes, outcome: Outcome, con
 
     argument = table.with_context(key.argument, key.file, key.position)
     value = Saved(outcome.results, outcome.tally, table.method, table.column, table.fields)
-    write(streams, ticket, table, [argument], [tuple(value)], [key.number])
+    write(streams, ticket, table, [argument], [tuple(value)], [key.number], files)
 
 
-def save_rows(streams: Streams, ticket: int, table: Table, key: Key, outcome: Outcome) -> None:
+def save_rows(
+    streams: Streams, ticket: int, table: Table, key: Key, outcome: Outcome, files: Files
+) -> None:
     """The value of a row is its result, and counters. The first row gets all of the call's."""
     counts, _ = outcome.tally
     arguments = []
@@ -213,4 +230,4 @@ def save_rows(streams: Streams, ticket: int, table: Table, key: Key, outcome: Ou
             numbers.append(number)
 
     if values:
-        write(streams, ticket, table, arguments, values, numbers)
+        write(streams, ticket, table, arguments, values, numbers, files)

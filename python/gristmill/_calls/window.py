@@ -133,24 +133,32 @@ class Window(Writer):
         """Adds a record to the current piece. `data` is the packed record."""
         task = self.task
         current = self.current
-        index = len(current.items)
-        current.events += self.defer_tally(index)
-
+        current.events += self.defer_tally(len(current.items))
         saved, key = self.look_up(record, position)
-        if saved:
-            current.saved[index] = saved
-
         if not current.items:
             current.progress = task.position.progress()
 
+        file = task.scope.file
         shared = self.aliases.shared(record, len(data)) if self.aliases else ()
-        item = Item(data, task.scope.file, key, shared, position)
-        current.items.append(item)
-        current.offsets.append(task.position.offset())
-        if self.cursor:
-            current.places[id(item)] = self.cursor.place()
         current.bytes += len(data)
         current.record_count += 1
+        if not (saved and self.saved_calls):
+            return self.add_item(Item(data, file, key, shared, position), saved)
+
+        for part, outcome in self.saved_calls.parts_of(record, saved, position):
+            if not outcome:
+                data = packed(part, is_batch=True)
+                key = self.saved_calls.key(part, position)
+            self.add_item(Item(data, file, key, (), position), outcome)
+
+    def add_item(self, item: Item, saved: Outcome | None) -> None:
+        current = self.current
+        if saved:
+            current.saved[len(current.items)] = saved
+        current.items.append(item)
+        current.offsets.append(self.task.position.offset())
+        if self.cursor:
+            current.places[id(item)] = self.cursor.place()
 
     def look_up(self, record: Record, position: str) -> tuple[Outcome | None, bytes]:
         """The saved outcome of a record's call, or else the key under which to save it."""
@@ -221,13 +229,17 @@ class Window(Writer):
     # Writing results.
 
     def end_input_frame(self, length: int) -> None:
-        if self.is_idle() and not self.current.events:
-            self.out.end_input_frame(length)
-            return
+        self.after_results(functools.partial(self.out.end_input_frame, length))
 
-        next_index = len(self.current.items)
-        event = functools.partial(self.out.end_input_frame, length)
-        self.current.events.append((next_index, event))
+    def end_files(self, count: int) -> None:
+        self.after_results(functools.partial(self.out.end_files, count))
+
+    def after_results(self, event: Callable[[], None]) -> None:
+        """Runs `event` once the results of all records so far are written."""
+        if self.is_idle() and not self.current.events:
+            event()
+        else:
+            self.current.events.append((len(self.current.items), event))
 
     def drain(self) -> None:
         next_index = len(self.current.items)

@@ -90,7 +90,7 @@ def reserve(folder: str) -> bool:
 
 
 class Checkpoint:
-    def __init__(self, folder: str, cluster: Cluster | None, retries_failed: bool = False) -> None:
+    def __init__(self, folder: str, cluster: Cluster | None, retries_failed: bool) -> None:
         self.folder = folder
         self.all_calls = os.path.join(folder, "_calls")
         self.retries_failed = retries_failed

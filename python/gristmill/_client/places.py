@@ -60,7 +60,7 @@ class Place:
         progress: bool,
         is_attached: bool = False,
         checkpoint: Path | None = None,
-        retry_failed: bool = False,
+        retry_failed: bool = True,
         seed: int | None = None,
     ) -> None:
         self._seed = None if seed is None else argument_types.integer("seed", seed)
@@ -78,6 +78,10 @@ class Place:
 
         self._checkpoint: Checkpoint | None = None
         if checkpoint:
+            if not cluster and "://" in os.fsdecode(checkpoint):
+                raise ValueError(
+                    "a checkpoint on one machine is a local folder; for a bucket, use gm.connect"
+                )
             folder = os.fsdecode(checkpoint) if cluster else absolute(checkpoint)
             self._checkpoint = Checkpoint(folder, cluster, retry_failed)
 
@@ -287,7 +291,7 @@ def local(
     memory: int | str | None = None,
     temp_dir: Path | None = None,
     checkpoint: Path | None = None,
-    retry_failed: bool = False,
+    retry_failed: bool = True,
     seed: int | None = None,
     skip_bad_records: int | None = None,
     progress: bool = True,
@@ -301,8 +305,8 @@ def local(
         temp_dir: The folder for spilled data. By default `TMPDIR`.
         checkpoint: A folder that keeps finished work, so that the next run repeats only what is
             missing or has changed.
-        retry_failed: Whether the records that an earlier run with this checkpoint has skipped, or
-            has given a null, are tried again.
+        retry_failed: Whether the calls that have failed in an earlier run with this checkpoint are
+            tried again. With False, a saved task or batch keeps its skipped records and nulls.
         seed: Makes the numbers that functions draw from `random` and `numpy.random` the same in
             every action and run, wherever the job runs.
         skip_bad_records: How many records a job may skip: those that cannot be read, and those of
@@ -387,7 +391,7 @@ def connect(
     detach: bool = False,
     network: bool = False,
     checkpoint: Path | None = None,
-    retry_failed: bool = False,
+    retry_failed: bool = True,
     seed: int | None = None,
     skip_bad_records: int | None = None,
     progress: bool = True,

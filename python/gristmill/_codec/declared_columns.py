@@ -21,6 +21,36 @@ from gristmill._script.values import shown
 if TYPE_CHECKING:
     import pyarrow as pa
 
+# The metadata that marks a field of a struct which no value may lack. No column keeps this mark.
+REQUIRED = {b"gristmill": b"required"}
+
+
+def is_required(field: pa.Field) -> bool:
+    return bool(field.metadata == REQUIRED)
+
+
+def has_marks(type_: pa.DataType) -> bool:
+    structs = [part for part in arrow.types_in(type_) if arrow.name_of(part) == "struct"]
+    return any(map(is_required, chain.from_iterable(structs)))
+
+
+def unmarked(field: pa.Field) -> pa.Field:
+    """The field without the marks of required fields, at every depth."""
+    import pyarrow
+
+    type_ = field.type
+    if is_required(field):
+        field = field.remove_metadata()
+    if not has_marks(type_):
+        return field
+
+    name = arrow.name_of(type_)
+    if name == "struct":
+        return field.with_type(pyarrow.struct(map(unmarked, type_)))
+    if name == "map":
+        return field.with_type(pyarrow.map_(unmarked(type_.key_field), unmarked(type_.item_field)))
+    return field.with_type(pyarrow.list_(unmarked(type_.value_field)))
+
 
 def declared_column(field: pa.Field, values: list[Any]) -> pa.Array:
     """Converts the values at every depth. One that does not fit raises a ValueError."""
@@ -143,6 +173,14 @@ def structs(field: pa.Field, values: list[Any]) -> pa.Array:
     parts = []
     columns = []
     for part in field.type:
+        if is_required(part):
+            if any(part.name not in record for record in present(records)):
+                raise ValueError(
+                    f"the column {field.name!r} lacks the field {part.name!r}, "
+                    "which returns requires"
+                )
+            part = part.remove_metadata()
+
         cells = [None if record is None else record.get(part.name) for record in records]
         column = part_of(field, part, cells)
         if not part.nullable and column.null_count > records.count(None):

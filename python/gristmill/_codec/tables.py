@@ -42,6 +42,18 @@ class Whole(NamedTuple):
 Whole.__module__ = "gristmill._worker.classes"
 
 
+class FailedRow(NamedTuple):
+    """Stands among the results of a batch for a row whose call has failed.
+
+    Calls saved in checkpoints refer to this class by its module and name.
+    """
+
+    # The row's index in the batch.
+    row: int
+    # What it gives instead: nothing, or the row with a null.
+    results: tuple[Any, ...]
+
+
 class Unsettled(NamedTuple):
     """A table in which some columns are still the Python values that a function returned.
 

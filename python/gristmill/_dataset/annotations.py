@@ -1,7 +1,7 @@
 """Finds the Arrow type of a Python annotation, for `returns`.
 
 Where the writers infer a type from values of the annotated type, it is that type. A dictionary
-with any keys becomes a map. Any cell may be missing, so `str | None` is `str`.
+with any keys becomes a map. Any cell may be None, so `str | None` is `str`.
 """
 
 from __future__ import annotations
@@ -16,9 +16,10 @@ import uuid
 from collections import Counter, abc
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
-from typing import TYPE_CHECKING, Any, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Iterable, Mapping, Sequence
 
 from gristmill._codec import arrow
+from gristmill._codec.declared_columns import REQUIRED, unmarked
 from gristmill._codec.types import is_model_class, is_root_model
 
 if TYPE_CHECKING:
@@ -43,10 +44,20 @@ DECIMAL_SCALE = 18
 PYDANTIC_CLASSES = {"Datetime": datetime, "Date": date, "Url": str, "Dsn": str, "EmailStr": str}
 # The forms that say something about a field, and nothing about its type.
 QUALIFIERS = ("Required", "NotRequired", "ReadOnly", "Final")
+UNIONS = (typing.Union, getattr(types, "UnionType", typing.Union))
 
 
-def arrow_type(annotation: Any, outer: tuple[Any, ...] = (), extras: Sequence[Any] = ()) -> Any:
-    """`outer` has the annotations that contain this one, and `extras` its `Annotated` data."""
+def arrow_type(annotation: Any) -> Any:
+    import pyarrow
+
+    return unmarked(pyarrow.field("", marked_type(annotation))).type
+
+
+def marked_type(annotation: Any, outer: tuple[Any, ...] = (), extras: Sequence[Any] = ()) -> Any:
+    """The type, in which the fields that a class requires are marked.
+
+    `outer` has the annotations that contain this one, and `extras` its `Annotated` data.
+    """
     import pyarrow
 
     chosen = [item for item in (annotation, *extras) if isinstance(item, pyarrow.DataType)]
@@ -58,24 +69,24 @@ def arrow_type(annotation: Any, outer: tuple[Any, ...] = (), extras: Sequence[An
     outer = (*outer, annotation)
 
     if isinstance(annotation, (str, typing.ForwardRef)):
-        return arrow_type(evaluated(annotation), outer, extras)
+        return marked_type(evaluated(annotation), outer, extras)
     if isinstance(annotation, Mapping):
-        return pyarrow.struct([(name, arrow_type(a, outer)) for name, a in annotation.items()])
+        return pyarrow.struct([(name, marked_type(a, outer)) for name, a in annotation.items()])
     if hasattr(annotation, "__metadata__"):
-        return arrow_type(annotation.__origin__, outer, (*annotation.__metadata__, *extras))
+        return marked_type(annotation.__origin__, outer, (*annotation.__metadata__, *extras))
     if hasattr(annotation, "__supertype__"):
-        return arrow_type(annotation.__supertype__, outer, extras)
+        return marked_type(annotation.__supertype__, outer, extras)
     if type(annotation).__name__ == "TypeAliasType":
-        return arrow_type(annotation.__value__, outer, extras)
+        return marked_type(annotation.__value__, outer, extras)
 
     origin = typing.get_origin(annotation) or annotation
     arguments = typing.get_args(annotation)
     form = getattr(origin, "_name", None)
     if form in QUALIFIERS and arguments:
-        return arrow_type(arguments[0], outer, extras)
+        return marked_type(arguments[0], outer, extras)
     if form == "Literal":
         return one_type(annotation, [type(value) for value in arguments], outer, extras)
-    if origin in (typing.Union, getattr(types, "UnionType", typing.Union)):
+    if origin in UNIONS:
         return one_type(annotation, arguments, outer, extras)
 
     found = None
@@ -101,7 +112,9 @@ def type_of_class(
     if fields:
         # In `Box[int]`, `int` stands for the type variable of the class.
         variables = dict(zip(getattr(cls, "__parameters__", ()), arguments))
-        return arrow_type({name: filled(a, variables) for name, a in fields.items()}, outer)
+        fields = {name: filled(field, variables) for name, field in fields.items()}
+        required = {name: fields[name] for name in fields_without_default(cls)}
+        return with_marks(marked_type(fields, outer), required)
     if arguments:
         return type_of_collection(cls, arguments, outer)
     return type_of_scalar(cls, extras)
@@ -156,14 +169,14 @@ def type_of_collection(
         arguments = (arguments[0], int)
 
     if issubclass(cls, abc.Mapping):
-        return pyarrow.map_(arrow_type(arguments[0], outer), arrow_type(arguments[-1], outer))
+        return pyarrow.map_(marked_type(arguments[0], outer), marked_type(arguments[-1], outer))
 
     if issubclass(cls, tuple) and arguments[-1] is not ...:
-        items = [arrow_type(argument, outer) for argument in arguments]
+        items = [marked_type(argument, outer) for argument in arguments]
         if len(set(items)) > 1:
             return pyarrow.struct([(f"_{n + 1}", item) for n, item in enumerate(items)])
     if issubclass(cls, (abc.Iterable, abc.AsyncIterable)):
-        return pyarrow.list_(arrow_type(arguments[0], outer))
+        return pyarrow.list_(marked_type(arguments[0], outer))
     return None
 
 
@@ -174,7 +187,7 @@ def one_type(
     import pyarrow
 
     present = [choice for choice in choices if choice is not type(None)]
-    found = list(dict.fromkeys(arrow_type(choice, outer, extras) for choice in present))
+    found = list(dict.fromkeys(marked_type(choice, outer, extras) for choice in present))
     if len(found) == 1:
         return found[0]
     if set(found) == {pyarrow.int64(), pyarrow.float64()}:
@@ -199,10 +212,55 @@ def type_of_model(model: Any, outer: tuple[Any, ...]) -> pa.DataType | None:
     fields = {}
     for name, field in model.model_fields.items():
         if not field.exclude:
-            fields[name] = arrow_type(field.annotation, outer, field.metadata)
+            fields[name] = marked_type(field.annotation, outer, field.metadata)
     for name, field in model.model_computed_fields.items():
-        fields[name] = arrow_type(field.return_type, outer)
-    return fields["root"] if is_root_model(model) else pyarrow.struct(fields)
+        fields[name] = marked_type(field.return_type, outer)
+    if is_root_model(model):
+        return fields["root"]
+
+    declared = model.model_fields.items()
+    required = {name: field.annotation for name, field in declared if field.is_required()}
+    return with_marks(pyarrow.struct(fields), required)
+
+
+def with_marks(struct: pa.DataType, required: dict[str, Any]) -> pa.DataType:
+    """`required` has the annotations of fields without a default. Optional ones get no mark."""
+    import pyarrow
+
+    names = {name for name, annotation in required.items() if not takes_none(annotation)}
+    fields = [field.with_metadata(REQUIRED) if field.name in names else field for field in struct]
+    return pyarrow.struct(fields)
+
+
+def takes_none(annotation: Any) -> bool:
+    if hasattr(annotation, "__metadata__"):
+        return takes_none(annotation.__origin__)
+    if type(annotation).__name__ == "TypeAliasType":
+        return takes_none(annotation.__value__)
+
+    origin = typing.get_origin(annotation)
+    form = getattr(origin, "_name", None)
+    if origin in UNIONS or form in (*QUALIFIERS, "Literal"):
+        # Where annotations are text, a TypedDict does not see `NotRequired` itself.
+        return form == "NotRequired" or any(map(takes_none, typing.get_args(annotation)))
+    return annotation is None or annotation is type(None)
+
+
+def fields_without_default(cls: Any) -> Iterable[str]:
+    """For a dataclass, a named tuple or a TypedDict."""
+    if dataclasses.is_dataclass(cls):
+        return [
+            field.name
+            for field in dataclasses.fields(cls)
+            if field.default is field.default_factory is dataclasses.MISSING
+        ]
+    if issubclass(cls, tuple):
+        defaults = getattr(cls, "_field_defaults", ())
+        return [name for name in getattr(cls, "_fields", ()) if name not in defaults]
+
+    # A TypedDict of Python 3.8 does not know whether its bases are total.
+    names: Iterable[str] = getattr(cls, "__required_keys__", ())
+    return names
 
 
 def fields_of_class(cls: type) -> dict[str, Any]:

@@ -6,7 +6,8 @@ from typing import Any, Mapping
 
 from gristmill._calls.function import FLAT
 from gristmill._codec import arrow, schemas
-from gristmill._dataset.annotations import arrow_type
+from gristmill._codec.declared_results import columns_returned_as
+from gristmill._dataset.annotations import marked_type
 from gristmill._dataset.arguments import key_names, storable
 
 # The methods whose functions get rows, and those whose functions make rows or a column.
@@ -40,16 +41,16 @@ def columns_returned(method: str, returns: Any, column: str | None) -> schemas.C
     import pyarrow
 
     if column is not None:
-        schema = [(column, arrow_type(returns))]
+        schema = [(column, marked_type(returns))]
     elif isinstance(returns, pyarrow.Schema):
         schema = returns
     else:
         schema = fields_returned(method, returns)
-    return schemas.columns_in(storable(schema), schemas.DECLARED)
+    return columns_returned_as(storable(schema))
 
 
 def fields_returned(method: str, returns: Any) -> list[Any]:
-    type_ = arrow_type(returns)
+    type_ = marked_type(returns)
     # A function that returns several records may be annotated as `list[Row]`.
     if method in FLAT and arrow.name_of(type_) == "list":
         type_ = type_.value_type

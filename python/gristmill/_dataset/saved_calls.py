@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from datetime import datetime, timezone
 from typing import Any, Iterable
 
+from gristmill._calls.opened import BLOCK
 from gristmill._calls.tables import Table, table_of
 from gristmill._client import argument_types, places
 from gristmill._client.user_tracebacks import without_our_frames
@@ -64,7 +65,7 @@ def saved_calls() -> list[SavedCalls]:
     by_function: dict[str, list[tuple[Table, dict[str, int]]]] = {}
     for summary in ask("all"):
         table = table_of(summary["description"])
-        if table:
+        if table and table.method != BLOCK:
             by_function.setdefault(table.function, []).append((table, summary))
 
     found = [summed(tables) for tables in by_function.values()]

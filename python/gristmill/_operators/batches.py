@@ -14,7 +14,7 @@ from gristmill._codec.array_columns import holds_arrays
 from gristmill._codec.batches import Empty, Rebatcher, formatted
 from gristmill._codec.casts import cast, typed_column
 from gristmill._codec.schemas import Columns
-from gristmill._codec.tables import Whole, as_arrow, as_row
+from gristmill._codec.tables import FailedRow, Whole, as_arrow, as_row
 from gristmill._operators.base import Beginning, Each, Operator
 from gristmill._operators.ends import End
 from gristmill._script.context import Scope
@@ -327,6 +327,9 @@ class Unpack(Operator):
 
     def write(self, results: Records) -> None:
         for kind, run in groupby(results, type):
+            if kind is FailedRow:
+                self.write(result for failed in run for result in failed.results)
+                continue
             if kind is not Whole:
                 self.out.write(run)
                 continue

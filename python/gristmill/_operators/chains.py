@@ -21,16 +21,21 @@ from gristmill._calls.verdicts import Verdict
 from gristmill._calls.watch import Watch, lenient_watch
 from gristmill._calls.window import Window
 from gristmill._codec.batches import Empty
+from gristmill._codec.declared_results import Returns
 from gristmill._operators.base import Each, Operator, fields_needed
 from gristmill._operators.batches import columns_for
+from gristmill._operators.declared import Declared
 from gristmill._operators.flows import StageCount
 from gristmill._operators.handover import Copying, positions_of_copies
+from gristmill._operators.limits import Head
+from gristmill._operators.turns import Turn, may_cost
+from gristmill._operators.views import Close
 from gristmill._script import process
 from gristmill._script.context import Skip
 from gristmill._script.subscripts import Proof
 from gristmill._task.frames import Up
 from gristmill._task.shuffle import Grouping
-from gristmill._task.task import Task
+from gristmill._task.task import Limit, Task
 from gristmill._task.writer import Record, Records, UserFunction, Writer
 
 
@@ -86,7 +91,9 @@ class Call(Each):
     def begin(self) -> None:
         description = self.task.description
         may_restart = not (description.opens_files or description.delivers)
-        self.attempts = Attempts(self.function, self.function.call, self.task.scope, may_restart)
+        function = self.function
+        results_of = function.checked_results_of
+        self.attempts = Attempts(function, function.call, results_of, self.task.scope, may_restart)
         self.attempts.complete_skip = self.complete_skip
         self.callers = [self.attempts]
         self.keeps_tables = self.is_batched and self.out.keeps_tables
@@ -226,7 +233,18 @@ def start_stage(chain: Chain, positions: list[int], task: Task, next_link: Write
     window = window_for(chain, positions, task, started, next_link)
     if chain.actor_config:
         task.flows.append(StageCount(window, positions[0], started).flows)
+    if task.limit:
+        return with_limit(window, task, task.limit, may_cost(started[0].function_with_options))
     return window
+
+
+def with_limit(window: Window, task: Task, limit: Limit, is_costly: bool) -> Writer:
+    """Keeps a window from making calls that a later limit does not need."""
+    if is_costly and task.cursor:
+        *row_operators, close = task.cursor.operators
+        if isinstance(close, Close) and not any(isinstance(link, Head) for link in row_operators):
+            close.send_in_time_for(limit)
+    return window if limit.has_turn else Turn(window, limit, is_costly)
 
 
 def window_for(
@@ -245,9 +263,10 @@ def window_for(
         is_stateful = True
 
     saved_calls = None
-    if not is_stateful:
+    buffers = call is not None and call.function.buffers
+    if not (is_stateful or buffers):
         saved_calls = saved_calls_for(chain, positions, task, started[0].is_batched)
-    elif actor_config:
+    elif is_stateful and actor_config:
         # The state lives and dies with this attempt, so that a retry starts from the beginning.
         actor_config = actor_config._replace(local_actors={})
         if process.is_supervised:
@@ -267,6 +286,9 @@ def window_for(
             return actors
 
     if call:
+        if not (saved_calls or call.attempts.may_fail):
+            # A misfit fails the job either way, so leave the check to the conversion.
+            call.attempts.results_of = call.function.results_of
         task.scope.may_need_actors = True
         follows_beginnings = all(operator.is_beginning for operator in earlier)
         call.is_first = bool(earlier) and follows_beginnings
@@ -353,14 +375,25 @@ def saved_calls_for(
     if not (isinstance(call, Call) and call.function.saves_rows):
         released = released_journal(chain, positions, task, is_batched)
 
+    returns = returns_in(chain.operators[positions[-1] + 1 :])
     if not isinstance(call, Call):
         method = "batches" if is_batched else "records"
         table = Table(digest, "", None, method, column=None, fields=None, is_declared=False)
-        return SavedCalls(task, table, None, released, chain.policy)
+        return SavedCalls(task, table, None, released, chain.policy, returns)
 
     _, fields = identities[positions[0]]
     table = table_for(call.function, digest, fields)
-    return SavedCalls(task, table, call.function, released, chain.policy)
+    return SavedCalls(task, table, call.function, released, chain.policy, returns)
+
+
+def returns_in(later: Sequence[Operator]) -> Returns | None:
+    """The types that a function has declared, given the operators after it."""
+    for operator in later:
+        if isinstance(operator, Declared):
+            return Returns(operator.columns, operator.is_whole_row)
+        if calls_functions(operator):
+            break
+    return None
 
 
 def is_isolated(task: Task, actor_config: ActorConfig, earlier: Sequence[Operator]) -> bool:

@@ -7,31 +7,18 @@ Error messages read the record from the local variable `record`.
 from __future__ import annotations
 
 from itertools import islice
-from typing import TYPE_CHECKING, Any, Callable, Iterator
+from typing import Iterator
 
 from gristmill._calls.function import Function
 from gristmill._codec import arrow, schemas
 from gristmill._codec.batches import formatted
-from gristmill._codec.cells import INT64
-from gristmill._codec.declared_columns import (
-    declared_cast,
-    declared_column,
-    has_map,
-    with_dictionaries,
-)
-from gristmill._codec.nearest import as_list
+from gristmill._codec.declared_results import PYTHON_TYPES, Returns, declared_fields
 from gristmill._codec.schemas import Columns
-from gristmill._codec.tables import fields_of
+from gristmill._codec.tables import Whole, fields_of
 from gristmill._operators.base import Operator
 from gristmill._task.views import View
 from gristmill._task.writer import Record, Records, Table
 
-if TYPE_CHECKING:
-    import pyarrow as pa
-
-# Arrow's types that the writers infer from values of one Python type, and whose cells read back as
-# the same values.
-PYTHON_TYPES = {"string": str, "binary": bytes, "bool": bool, "double": float, "int64": int}
 # Records that become one table.
 ROWS = 8192
 
@@ -44,26 +31,6 @@ def operator_for(function: Function, returns: Columns) -> Operator:
     return DeclaredRows(returns) if is_whole_row else DeclaredCells(returns)
 
 
-def declared_fields(columns: Columns) -> dict[str, pa.Field]:
-    return {name: schemas.field_of(name, column) for name, column in columns.items()}
-
-
-def converter_for(field: pa.Field) -> Callable[[Any], Any]:
-    """A function that gives a value as it would be read from a column of this field."""
-    python_type = PYTHON_TYPES.get(str(field.type))
-
-    def convert(value: Any) -> Any:
-        if value is None and field.nullable:
-            return None
-        if type(value) is python_type and (python_type is not int or value in INT64):
-            return value
-
-        (cell,) = as_list(declared_column(field, [value]))
-        return with_dictionaries(field, cell, value)
-
-    return convert
-
-
 class Declared(Operator):
     plan_version = 11
 
@@ -73,29 +40,15 @@ class Declared(Operator):
         self.is_whole_row = is_whole_row
 
     def begin(self) -> None:
-        self.fields = declared_fields(self.columns)
-        self.converters = {name: converter_for(field) for name, field in self.fields.items()}
+        self.returns = Returns(self.columns, self.is_whole_row)
 
     def write(self, records: Records) -> None:
         self.out.write(self.converted(records))
 
     def converted(self, records: Records) -> Iterator[Record]:
+        convert_row = self.returns.convert_row
         for record in records:
-            row = fields_of(record)
-            cells = {name: convert(row.get(name)) for name, convert in self.converters.items()}
-            if self.is_whole_row:
-                self.check_names(row)
-                yield cells
-            else:
-                yield {**row, **cells}
-
-    def check_names(self, names: Any) -> None:
-        for name in names:
-            if name not in self.columns:
-                raise ValueError(
-                    f"the function returned the column {name!r}, which returns does not declare; "
-                    f"it declares {', '.join(map(repr, self.columns))}"
-                )
+            yield convert_row(record)
 
 
 class DeclaredRows(Declared):
@@ -123,33 +76,38 @@ class DeclaredBatches(Declared):
 
     def begin(self) -> None:
         super().begin()
-        self.maps = {name for name, field in self.fields.items() if has_map(field.type)}
         # In an inferred table, each dictionary would get the keys of all others.
-        self.keeps_rows = bool(self.maps)
+        self.keeps_rows = bool(self.returns.maps)
 
     def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
-        import pyarrow
-
-        if any(field.name in self.maps and not has_map(field.type) for field in batch.schema):
-            # The function has returned dictionaries, and they stay so whatever their keys are.
+        if self.returns.needs_rows(batch):
             return self.write(formatted(batch, "list"))
 
-        fields = dict(zip(batch.schema.names, batch.schema))
-        arrays = dict(zip(batch.schema.names, batch.columns))
-        if self.is_whole_row:
-            self.check_names(arrays)
-
-        for name, field in self.fields.items():
-            arrays[name] = declared_cast(field, arrays.get(name, pyarrow.nulls(len(batch))))
-            fields[name] = field.with_type(arrays[name].type)
-
-        names = list(self.fields if self.is_whole_row else arrays)
-        schema = pyarrow.schema([fields[name] for name in names], batch.schema.metadata)
-        table = pyarrow.RecordBatch.from_arrays([arrays[name] for name in names], schema=schema)
+        table = self.returns.convert_table(batch)
         if self.out.takes_tables:
             self.out.write_table(table, is_borrowed)
         else:
             self.out.write(formatted(table, "list"))
+
+
+class RequiredParts(Operator):
+    """Checks the cells that a function over batches has returned, before they become a table."""
+
+    def __init__(self, columns: Columns) -> None:
+        self.columns = columns
+
+    def begin(self) -> None:
+        self.returns = Returns(self.columns, is_whole_row=False)
+        self.keeps_tables = self.out.keeps_tables
+
+    def write(self, results: Records) -> None:
+        self.out.write(self.checked(results))
+
+    def checked(self, results: Records) -> Iterator[Record]:
+        for result in results:
+            if type(result) is Whole:
+                self.returns.check_cells(result.table)
+            yield result
 
 
 class Conform(Operator):
@@ -218,6 +176,10 @@ class Conform(Operator):
     def send(self, batch: Table) -> None:
         self.has_written = True
         self.out.write_table(schemas.conformed(batch, self.columns, is_ordered=self.is_ordered))
+
+    def end_files(self, count: int) -> None:
+        self.send_rows()
+        self.out.end_files(count)
 
     def flush(self) -> None:
         self.send_rows()

@@ -40,6 +40,7 @@ class Head(Operator):
     def __init__(self, n: int, may_defer: bool = True) -> None:
         self.remaining = n
         self.may_defer = may_defer
+        self.held = 0
 
     def begin(self) -> None:
         description = self.task.description
@@ -47,6 +48,16 @@ class Head(Operator):
         if description.room is not None:
             self.remaining = description.room
         self.defers = self.may_defer and not description.is_exact
+        self.has_turn = description.is_exact or description.room is None
+
+    def wait_for_turn(self) -> None:
+        if self.has_turn:
+            return
+
+        self.has_turn = True
+        self.remaining = self.task.ask_for_turn(self.remaining)
+        if not self.remaining:
+            raise LimitReached
 
     def write(self, records: Records) -> None:
         self.out.write(self.taken(records))

@@ -25,6 +25,7 @@ from gristmill._script.failures import Forwarded, UserError
 from gristmill._script.values import IMMUTABLE
 from gristmill._task import raised
 from gristmill._task.position import Cursor
+from gristmill._task.task import Limit
 from gristmill._task.views import Columns, Row, Source, View
 from gristmill._task.writer import Record, Records, Table
 
@@ -333,6 +334,12 @@ class Close(Operator):
         # If the task streams its output, the maximum rows of the next view; otherwise 0. A timer is
         # not used, because the inferred types would then depend on timing.
         self.max_rows = 1 if self.task.description.delivers else 0
+        self.limit: Limit | None = None
+
+    def send_in_time_for(self, limit: Limit) -> None:
+        """Holds no more rows than a later limit needs, so that no further calls are made."""
+        self.limit = limit
+        self.max_rows = 1
 
     def write(self, records: Records) -> None:
         if not self.opened:
@@ -362,8 +369,18 @@ class Close(Operator):
                 self.keep(row, new_columns)
 
             if self.max_rows and len(self.records) >= self.max_rows:
-                self.max_rows += 1 + self.max_rows // GROWTH_DIVISOR
-                self.send()
+                self.send_if_due(record[1] if self.is_keyed else record, new_columns)
+
+    def send_if_due(self, last_row: Row, new_columns: list[str]) -> None:
+        if not self.limit:
+            self.max_rows += 1 + self.max_rows // GROWTH_DIVISOR
+            return self.send()
+
+        # Nulls alone would not show the type of a column.
+        has_values = all(last_row.get(name) is not None for name in new_columns)
+        if has_values and len(self.records) >= self.limit.remaining:
+            self.send()
+        self.limit.held = len(self.records)
 
     def keep(self, row: Row, names: list[str]) -> None:
         """Copies new cells, because a function may use the same object for its next result."""
@@ -399,6 +416,8 @@ class Close(Operator):
         self.numbers = []
         self.bytes = 0
         self.has_sent = True
+        if self.limit:
+            self.limit.held = 0
 
         keys = None
         rows = records
@@ -443,6 +462,10 @@ class Close(Operator):
         originals = source.originals[name]
         original_cells = list(map(originals.__getitem__, numbers))
         return not are_same(cells, original_cells)
+
+    def end_files(self, count: int) -> None:
+        self.send()
+        self.out.end_files(count)
 
     def flush(self) -> None:
         self.finish_before(source=None)

@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Any, Callable, Container, Iterable, Mapping, Sequence
 
 from gristmill._codec import arrow, keys
+from gristmill._codec.declared_results import marked_fields
 from gristmill._codec.schemas import OF_TABLE, Columns, declared_in
 from gristmill._operators import (
     batches,
@@ -139,7 +140,7 @@ class Lowering:
         function = call.function._replace(columns=self.columns_for(call, node))
         operators: list[Operator]
         if not call.is_plain:
-            operators = [chains.Call(function)]
+            operators = [chains.Call(function._replace(returns=call.returns))]
         elif function.is_batched:
             kind = batches.MapGroups if function.method == "map_groups" else batches.MapBatches
             operators = [kind.of(function)]
@@ -148,6 +149,8 @@ class Lowering:
         else:
             operators = [PLAIN_OPERATORS[function.method](function.call)]
 
+        if function.is_batched and call.returns and marked_fields(call.returns):
+            operators.append(declared.RequiredParts(call.returns))
         if function.is_batched:
             operators.append(narrow_groups.unpack_for(call, dropped))
         if call.returns is not None:

@@ -9,6 +9,7 @@ from typing import Iterable, NamedTuple
 from gristmill._calls.function import Function
 from gristmill._client.cluster import Cluster
 from gristmill._client.errors import ClusterError
+from gristmill._plan.limited import steps_in_turn
 from gristmill._plan.planner import Planner
 
 # The cluster feature level that supports per-step requirements. Matches
@@ -73,9 +74,10 @@ def needs_of(planner: Planner, cluster: Cluster) -> Needs:
     }
     capabilities = []
     concurrency = []
-    for name, functions in steps.items():
+    in_turn = steps_in_turn(planner)
+    for number, (name, functions) in enumerate(steps.items()):
         capabilities += [f"{name}={word}" for word in planner.capabilities_of(functions)]
-        shares = share_count(functions, cluster)
+        shares = 1 if number in in_turn else share_count(functions, cluster)
         if shares:
             concurrency.append(f"{name}={shares}")
 
@@ -92,6 +94,6 @@ def needs_of(planner: Planner, cluster: Cluster) -> Needs:
 
     if concurrency and not has_level:
         slots = max(cluster.slots(), MIN_SLOTS)
-        shares = share_count(planner.functions_with_options(), cluster)
+        shares = 1 if in_turn else share_count(planner.functions_with_options(), cluster)
         return Needs(capabilities, concurrency=[], tasks=min(shares, slots))
     return Needs(capabilities, concurrency)

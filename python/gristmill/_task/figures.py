@@ -15,7 +15,7 @@ from operator import length_hint
 from typing import Any, Dict, Iterable, Iterator, Mapping, NamedTuple, Sequence, Tuple
 
 from gristmill._codec.batches import Empty
-from gristmill._codec.tables import Whole
+from gristmill._codec.tables import FailedRow, Unsettled, Whole
 from gristmill._task import profile
 from gristmill._task.tracebacks import is_package_file, reason_of, unwrapped
 from gristmill._task.writer import Record, Records, UserFunction, Writer
@@ -156,18 +156,25 @@ class BatchCount(Count):
             yield batch
 
     def rows_of(self, batch: Record) -> int:
-        if not self.are_results:
-            return len(batch)
-        if type(batch) is not Whole:
-            return 1
+        return rows_in_result(batch) if self.are_results else len(batch)
 
-        rows = batch.table
-        if isinstance(rows, Mapping):
-            rows = next(iter(rows.values()), ())
-        try:
-            return len(rows)
-        except TypeError:
-            return 0
+
+def rows_in_result(result: Record) -> int:
+    """The number of rows in one of the results of a function over batches."""
+    if type(result) is FailedRow:
+        return len(result.results)
+    if type(result) is not Whole:
+        return 1
+
+    rows = result.table
+    if type(rows) is Unsettled:
+        rows = rows.batch
+    if isinstance(rows, Mapping):
+        rows = next(iter(rows.values()), ())
+    try:
+        return len(rows)
+    except TypeError:
+        return 0
 
 
 class Counted(Writer):
@@ -182,6 +189,9 @@ class Counted(Writer):
 
     def end_input_frame(self, length: int) -> None:
         self.out.end_input_frame(length)
+
+    def end_files(self, count: int) -> None:
+        self.out.end_files(count)
 
     def flush(self) -> None:
         self.out.flush()

@@ -84,6 +84,8 @@ class Up(Numbered):
     TABLES = auto()
     TAKE = auto()
     SPENT = auto()
+    TURN = auto()
+    FILE_END = auto()
 
 
 class Site(Numbered):

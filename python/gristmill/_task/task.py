@@ -92,6 +92,13 @@ class Limit(Protocol):
     """The operator that ends a task early."""
 
     remaining: int
+    # The computed rows that an earlier operator holds for it.
+    held: int
+    # Whether waiting for earlier tasks would not lower `remaining`.
+    has_turn: bool
+
+    def wait_for_turn(self) -> None:
+        """Waits for the earlier tasks, and raises `LimitReached` if they have found enough."""
 
     def stop(self, failure: Failure | None = None) -> bool:
         """Finishes the output and returns True.
@@ -170,3 +177,8 @@ class Task:
     def write_room(self, remaining: int) -> None:
         """Tells the program how many records are still needed. At 0 it stops reading."""
         self.streams.write(Up.ROOM, struct.pack("<Q", remaining))
+
+    def ask_for_turn(self, remaining: int) -> int:
+        """Waits for the earlier tasks. Returns how many records are still needed then."""
+        self.write_room(remaining)
+        return int.from_bytes(self.streams.ask(Up.TURN), "little")

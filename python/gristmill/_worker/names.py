@@ -131,6 +131,7 @@ OPERATORS = (
     declared.DeclaredRows,
     declared.DeclaredCells,
     declared.DeclaredBatches,
+    declared.RequiredParts,
     declared.Conform,
     saved_tables.SavedTables,
     readings.KeyedByMeaning,

@@ -75,7 +75,7 @@ pub(crate) enum Down {
     GroupEnd,
     /// A ticket (64 bits), then the records on which a helper or an actor calls its function.
     Piece,
-    /// The answer to `Ask`, `Load`, `Tables`, `Take`, `Fetch` or `Read`.
+    /// The answer to `Ask`, `Load`, `Tables`, `Take`, `Fetch`, `Read` or `Turn`.
     Answer,
     /// Ends the task or the actor.
     End,
@@ -159,6 +159,12 @@ numbered! {
         Take,
         /// Says that the task leaves state behind, so that its interpreter gets no other task.
         Spent,
+        /// Asks how many records a limited task still needs once the earlier tasks have ended. The answer has 64 bits.
+        /// The program then holds back all input until `Resume`.
+        Turn,
+        /// The task has sent all output of its first files, and none of the later ones. The payload is the number of
+        /// these files (32 bits).
+        FileEnd,
     }
 }
 
@@ -269,6 +275,6 @@ mod tests {
     #[test]
     fn an_unknown_kind_is_an_error() {
         assert_eq!(first(&[0, 0, 0, 0, Up::Failed as u8]).unwrap().unwrap().kind, Up::Failed);
-        assert!(first(&[0, 0, 0, 0, Up::Spent as u8 + 1]).is_err());
+        assert!(first(&[0, 0, 0, 0, Up::FileEnd as u8 + 1]).is_err());
     }
 }

@@ -24,6 +24,23 @@ use crate::python::saved::shelf::{Shelf, unless_missing};
 /// How the counters of a function's calls begin, as in `_calls/tables.py`. The function's name follows a colon.
 const MADE: &str = "gristmill calls made";
 const REUSED: &str = "gristmill calls reused";
+/// How the reason begins for which a Dataset has skipped a record, if a call has failed. See `_calls/attempts.py`.
+const BY_FUNCTION: &str = "a function failed: ";
+/// The exceptions that Python raises for a malformed record.
+const RECORD_ERRORS: [&str; 12] = [
+    "AssertionError",
+    "AttributeError",
+    "IndexError",
+    "InvalidOperation",
+    "JSONDecodeError",
+    "KeyError",
+    "OverflowError",
+    "TypeError",
+    "UnicodeDecodeError",
+    "UnicodeEncodeError",
+    "ValueError",
+    "ZeroDivisionError",
+];
 
 /// Opens the journal of an earlier release, if there is one.
 type OpenReleased = Box<dyn Fn() -> io::Result<Option<File>> + Send + Sync>;
@@ -47,6 +64,22 @@ fn local_shelf(file: &file::File) -> Option<Shelf> {
     let planned = plan.saving.as_ref().and_then(|saving| saving.folder.clone());
     let folder = planned.or_else(|| plan.calls.clone()).unwrap_or_else(|| checkpoint.join("_calls"));
     Some(Shelf::Folder(folder))
+}
+
+/// Whether the next run tries a record again that was skipped for this reason.
+///
+/// A job file saves no calls, so it repeats the record's whole task. It spares those whose records were only malformed.
+pub(crate) fn is_retried(plan: Option<&Plan>, reason: &str) -> bool {
+    if let Some(plan) = plan {
+        let retries_failed = plan.saving.as_ref().is_some_and(|saving| saving.retries_failed);
+        return retries_failed && reason.starts_with(BY_FUNCTION);
+    }
+
+    // The reason has the form "module.Class: message (file, line N)", where the module and the message are optional.
+    let is_exception = reason.ends_with(')') && reason.contains(", line ");
+    let qualified_name = reason.split([':', ' ']).next().unwrap_or_default();
+    let class = qualified_name.rsplit('.').next().unwrap_or_default();
+    is_exception && !RECORD_ERRORS.contains(&class)
 }
 
 /// Sorts the calls that a local job has made so far, so that the next job can start at once.
@@ -134,10 +167,6 @@ impl Task<'_> {
     /// Takes the calls behind the task's saved output, and counts them as reused. Returns `false` if the task has to run
     /// instead.
     pub(crate) fn take_calls_of_output(&self, counters: &mut Counters) -> bool {
-        if self.plan.saving.as_ref().is_some_and(|saving| saving.retries_failed) {
-            return false;
-        }
-
         // After an error the task runs, and reports the error if it meets it again.
         if let Some((shelf, list)) = self.shelf().zip(self.list())
             && !self.loans(shelf).take_listed(&list).unwrap_or(false)

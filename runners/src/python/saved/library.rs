@@ -57,6 +57,8 @@ pub(crate) struct Library {
     folder: PathBuf,
     state: Mutex<State>,
     pub(super) ledger: Mutex<Ledger>,
+    /// The number of calls that tasks have taken from each table since one last asked for that number.
+    pub(super) reused: Mutex<BTreeMap<u64, u64>>,
 }
 
 impl Library {
@@ -65,7 +67,7 @@ impl Library {
             Shelf::Folder(root) => root.join(format!("logs/{run:016x}")),
             Shelf::Store(_, temporary) => temporary.clone(),
         };
-        Self { run, folder, state: Mutex::default(), ledger: Mutex::new(Ledger::new(run)) }
+        Self { run, folder, state: Mutex::default(), ledger: Mutex::new(Ledger::new(run)), reused: Mutex::default() }
     }
 
     /// The path of a task's log on this machine.

@@ -38,6 +38,8 @@ enum Request {
     Like(String),
     All,
     Remove(Vec<u64>),
+    /// How many calls all tasks on this machine have taken from these tables since the last such request.
+    Reused(Vec<u64>),
 }
 
 /// The attempt that borrows calls.
@@ -145,6 +147,10 @@ impl Loans {
                 self.library.remove(&self.shelf, &tables)?;
                 json!([])
             }
+            Request::Reused(tables) => {
+                let mut reused = lock(&self.library.reused);
+                json!(tables.iter().filter_map(|table| reused.remove(table)).sum::<u64>())
+            }
         };
         Ok(answer.to_string().into())
     }
@@ -187,8 +193,11 @@ impl Loans {
         self.search(state, table)?.mark();
         let mut answer = vec![LIST, 0, 0, 0, 0];
         let mut count = 0_u32;
+        let mut found = 0;
         for argument in arguments {
-            if !self.take_one(state, table, long_digest(argument), &mut answer)? {
+            if self.take_one(state, table, long_digest(argument), &mut answer)? {
+                found += 1;
+            } else {
                 answer.push(MISSING);
             }
             count += 1;
@@ -197,8 +206,13 @@ impl Loans {
             }
         }
 
+        self.count_reused(table, found);
         answer[1..5].copy_from_slice(&count.to_le_bytes());
         Ok(answer)
+    }
+
+    fn count_reused(&self, table: u64, calls: u64) {
+        *lock(&self.library.reused).entry(table).or_default() += calls;
     }
 
     /// Undoes the last `take_values`.
@@ -332,14 +346,21 @@ impl Loans {
         let mut key = [0; Key::LEN];
 
         let mut state = self.ready()?;
+        let mut found: BTreeMap<u64, u64> = BTreeMap::new();
         for _ in 0..count {
             reader.read_exact(&mut table)?;
             reader.read_exact(&mut key)?;
-            if !self.search(&mut state, u64::from_le_bytes(table))?.take_exactly(Key::of(&key))? {
+            let table = u64::from_le_bytes(table);
+            if !self.search(&mut state, table)?.take_exactly(Key::of(&key))? {
                 drop(state);
                 self.give_back();
                 return Ok(false);
             }
+            *found.entry(table).or_default() += 1;
+        }
+
+        for (table, calls) in found {
+            self.count_reused(table, calls);
         }
         Ok(true)
     }

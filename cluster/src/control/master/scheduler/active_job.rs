@@ -386,6 +386,9 @@ impl ActiveJob {
             let maps_write_stream = self.record.is_stream() && self.record.is_map_only();
             let map = if maps_write_stream {
                 self.record.window().find(|map| waiting.contains(*map) && may_run(*map))
+            } else if self.record.spec.concurrency == 1 {
+                // Maps that run one at a time do so in order, so that a limit can spare the later ones their work.
+                (0..).take(self.record.maps.len()).find(|map| waiting.contains(*map) && may_run(*map))
             } else {
                 let cached = worker.own_parts.iter().chain(&worker.cached_objects).copied();
                 waiting.take(cached, may_run)
