@@ -123,6 +123,13 @@ def test_other_tools_read_a_column_that_had_no_missing_values() -> None:
     check_with_other_tools("table", [{"n": 1, "sold": 5}, {"n": 2, "sold": None}])
 
 
+def test_other_tools_read_a_new_value_of_an_enum() -> None:
+    polars = pytest.importorskip("polars")
+    for n, grains in enumerate([["rye"], ["oats", "rye"]]):
+        add("table", polars.DataFrame({"n": [n], "grain": polars.Series(grains[:1], dtype=polars.Enum(grains))}))
+    check_with_other_tools("table", [{"n": 0, "grain": "rye"}, {"n": 1, "grain": "oats"}])
+
+
 def test_a_column_of_tuples_takes_more_tuples() -> None:
     for n in 1, 2.5:
         add("table", [{"n": n, "pair": ("rye", n)}])

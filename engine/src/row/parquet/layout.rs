@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use arrow_array::cast::AsArray as _;
 use arrow_array::*;
-use arrow_schema::{ArrowError, DataType, Field, FieldRef, Schema, TimeUnit};
+use arrow_schema::{ArrowError, DataType, Field, FieldRef, Metadata, Schema, TimeUnit};
 
 use super::batch::assembled;
 use super::categories::narrow_limit;
@@ -84,7 +84,16 @@ impl Declared {
             Some((ours, theirs)) if theirs.is_empty() || ours == theirs => Some(ours.clone()),
             _ => None,
         };
-        let both = Self { field: a.clone(), categories };
+
+        // Polars lists the values of an `Enum` in its field's metadata, and reads all other values as missing.
+        let is_plain_dictionary =
+            matches!(a.data_type(), DataType::Dictionary(..)) && a.extension_type_name().is_none();
+        let mut field = a.clone();
+        if is_plain_dictionary && a.metadata() != b.metadata() {
+            field = Field::clone(a).with_metadata(Metadata::new()).into();
+        }
+
+        let both = Self { field, categories };
         Some(if b.is_nullable() { both.nullable() } else { both })
     }
 
