@@ -79,6 +79,8 @@ class Owner:
     def correct(self, export: Export) -> None:
         self.logs.correct(export)
         self.answers["changed"] = "redo"
+        if not self.recompute([export]):
+            self.answers["allow_empty"] = True
 
     def change_files(self) -> None:
         logs = self.logs
@@ -115,7 +117,7 @@ class Owner:
         else:
             self.logs.arrive(least_rows=1)
         self.writer.is_service_down = True
-        self.check_refused(self.chance.choice([self.job(), self.job("overwrite", deleted="drop")]))
+        self.check_refused(self.chance.choice([self.job(allow_empty=False), self.job("overwrite", deleted="drop", allow_empty=False)]))
         self.writer.is_service_down = False
 
     def get_unreadable_export(self) -> None:
@@ -135,7 +137,10 @@ class Owner:
         rebuild = self.job("overwrite", inputs, deleted="drop")
         # A sort would read the other files of that night too, so its input would not be empty.
         self.check_refused(self.chance.choice([rebuild, self.job(changed="redo")]) if isinstance(self.writer, Script) else rebuild)
+
+        # With a new time, the file could be another with the same bytes, if it is also renamed tonight.
         self.logs.write(export)
+        self.answers["moved"] = True
 
     def get_renamed_column(self) -> None:
         export = self.logs.arrive()

@@ -5,6 +5,7 @@
 //! and Parquet files. `stored` defines the format of these records. `columns` is the pass that determines their schema.
 //! `parts` is the pass that converts each part, and uses `table` to write each file. `folders` splits a part for
 //! `--partition-by`, and `bounds` splits it at the file size limits. `trail` releases what was read of a part.
+//! `gather` joins small parts before that, and `origins` notes which input gave which rows.
 //! `renames` compares the columns with those of a table that the job appends to. `merge` writes the parts of a table
 //! that is compacted.
 
@@ -14,6 +15,7 @@ mod bounds;
 mod columns;
 mod encoder;
 mod folders;
+mod gather;
 mod glimpse;
 mod merge;
 mod origins;
@@ -90,6 +92,9 @@ pub(crate) struct TableFlags {
     #[arg(id = "rows.new-columns", long = "new-columns", value_name = "NAME", requires = "rows.format")]
     #[arg(help_heading = "Output", num_args = 0..=1, require_equals = true, default_missing_value = renames::ANY_COLUMN)]
     pub(crate) new_columns: Vec<String>,
+    /// Write neighbouring parts together, because their rows are not sorted by folder
+    #[arg(id = "rows.gather-parts", long = "gather-parts", requires = "rows.partition-by", hide = true)]
+    pub(crate) gathers_parts: bool,
     // The schema of the existing table, if a local job appends to one. No flag sets it.
     #[arg(skip)]
     pub(crate) schema: Schema,

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use super::bounds::Rest;
 use super::origins::Tracer;
 use super::table::{Rows, Stored, Table, add_columns, open};
-use super::{TableFlags, folders, renames};
+use super::{TableFlags, folders, gather, renames};
 use crate::codec::Encoder;
 use crate::error::Error;
 use crate::exec::in_order;
@@ -47,6 +47,14 @@ pub(super) struct Parts {
 impl Parts {
     fn has_rows(&self, part: &str) -> bool {
         self.pass.dataset_of(part) == Some(ROWS_DATASET)
+    }
+
+    /// The positions of the parts of rows that are converted together, given the size of each.
+    fn groups(&self, lens: &[u64]) -> Vec<std::ops::Range<usize>> {
+        if self.flags.gathers_parts {
+            return gather::groups(lens);
+        }
+        (0..lens.len()).map(|position| position..position + 1).collect()
     }
 
     /// Builds the state that all files share. `parts` are the parts of the dataset that holds the columns.
@@ -118,8 +126,8 @@ impl Parts {
         rows: &[Stored<'_>],
         files: &dyn SideFiles,
     ) -> Result<(), Error> {
-        let [stored @ (name, _)] = rows else { return self.add_files(number, has_rows, table, rows, files, None) };
-        let (part, tracer) = Tracer::of(open(stored)?, files);
+        let Some((name, _)) = rows.first() else { return self.add_files(number, has_rows, table, rows, files, None) };
+        let (part, tracer) = Tracer::of(gather::concatenate(rows)?, files);
         let rows: [Stored<'_>; 1] = [(name.clone(), Box::new(move || Ok(part.clone())))];
         let Some(tracer) = tracer else { return self.add_files(number, has_rows, table, &rows, files, None) };
 
@@ -270,16 +278,19 @@ impl Job for Parts {
 
         let output = Output::begin(target, options, &scratch, 0)?;
         let has_rows = inputs.iter().any(|input| input.len > 0 && self.has_rows(&input.name()));
-        let writers = (options.memory / WRITER_BYTES).clamp(1, context.exec.threads() as u64) as usize;
+        let row_inputs = inputs.iter().filter(|input| self.has_rows(&input.name()));
+        let groups = self.groups(&Vec::from_iter(row_inputs.map(|input| input.len)));
+        let gathered_bytes = if self.flags.gathers_parts { gather::MAX_BYTES } else { 0 };
+        let writers = (options.memory / (WRITER_BYTES + gathered_bytes)).clamp(1, context.exec.threads() as u64) as usize;
 
         // If several parts fail, report the error of the lowest-numbered part, even if another failed earlier. Parts
         // start in order, so the reported error does not depend on timing.
-        let next = Mutex::new(0..rows.len());
+        let next = Mutex::new(0..groups.len());
         let failed = Mutex::new(None::<(usize, Error)>);
         let next_part = || lock(&next).next();
         in_order(context.exec, writers, &|_| {
             while let Some(n) = next_part() {
-                if let Err(e) = self.add(n, has_rows, &table, &rows[n..=n], &output) {
+                if let Err(e) = self.add(n, has_rows, &table, &rows[groups[n].clone()], &output) {
                     // Start no further parts.
                     *lock(&next) = 0..0;
                     let mut failed = lock(&failed);
@@ -304,7 +315,7 @@ impl Job for Parts {
 }
 
 impl Tasks for Parts {
-    /// Each task gets one part of the rows, and all of the columns.
+    /// Each task gets one group of the parts with rows, and all of the columns.
     fn divide(&self, objects: &[Object], _: &Options, _: u64) -> Result<TaskPlan, Error> {
         let mut rows = Vec::new();
         let mut columns = Vec::new();
@@ -317,7 +328,8 @@ impl Tasks for Parts {
             }
         }
 
-        let tasks = rows.into_iter().map(|part| [columns.as_slice(), &[part]].concat()).collect();
+        let groups = self.groups(&Vec::from_iter(rows.iter().map(|part| part.end)));
+        let tasks = groups.into_iter().map(|group| [columns.as_slice(), &rows[group]].concat()).collect();
         let bytes = objects.iter().map(|object| object.len).sum();
         Ok(TaskPlan { format: records::FORMAT, parts: 0, tasks, bytes, survey: false, shareable: false })
     }

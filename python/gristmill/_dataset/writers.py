@@ -24,6 +24,7 @@ from gristmill._dataset.options import Options, call_of, takes_options
 from gristmill._dataset.result import Detached, Result, written
 from gristmill._dataset.write_options import (
     WriteOptions,
+    can_trace_inputs,
     check_overwrite,
     flags_of,
     sources_read_once,
@@ -85,20 +86,24 @@ class Writers(Base[T]):
         if schema is None:
             node = with_columns(node, names)
         keeps_rows = format_ != "parquet" or schema is not None
+        is_traced = bool(action.only_new) and can_trace_inputs(action.place, node)
 
         # Sort by the partition columns first. Otherwise every task would write a file into every
-        # folder.
+        # folder. A sort would hide which input gave which rows, though.
+        keeps_order = bool(partition_columns) and parts is None and is_traced
         if partition_columns and format_:
-            schema_names = getattr(schema, "names", ())
-            tuple_columns: Sequence[str] = names or schema_names
-            node = node.then(nodes.SortByFolder(partition_columns, tuple_columns, keeps_rows))
             flags["partition_by"] = partition_columns
+            flags["gather_parts"] = keeps_order
+            if not keeps_order:
+                schema_names = getattr(schema, "names", ())
+                tuple_columns: Sequence[str] = names or schema_names
+                node = node.then(nodes.SortByFolder(partition_columns, tuple_columns, keeps_rows))
         elif partition_columns:
-            as_folders = each.AsFolders(*partition_columns)
-            lines = node.then(nodes.Transform((as_folders,)))
-            by_folder = nodes.Key(FunctionCapture(operator.itemgetter(0), "partition_by"))
-            node = lines.then(nodes.Sort(by_folder, descends=False))
             flags["split_by_key"] = True
+            node = node.then(nodes.Transform((each.AsFolders(*partition_columns),)))
+            if not keeps_order:
+                by_folder = nodes.Key(FunctionCapture(operator.itemgetter(0), "partition_by"))
+                node = node.then(nodes.Sort(by_folder, descends=False))
 
         if parts is not None:
             parts = at_least(1, parts, "the number of parts")
