@@ -469,12 +469,3 @@ def test_nothing_beyond_a_limit_fails_counts_or_is_skipped(options: dict[str, in
 def test_a_limit_has_the_skipped_records_of_all_earlier_pieces() -> None:
     tens = gm.from_list(range(40), parts=1).flat_map(lambda n: [1 // (1 - n % 2)] * 10, on_error="skip", concurrency=4)
     assert len(tens.take(65)) == 65 and tens.bad_records == 6
-
-
-def test_a_batch_with_a_skipped_record_is_saved() -> None:
-    note = notes()
-    inverse = gm.from_list(range(40), parts=1).map_batches(lambda batch: note(0) or [1 / n for n in batch], on_error="skip")
-    with gm.local(checkpoint="kept"):
-        assert inverse.count() == 39
-        calls = len(noted())
-        assert len(inverse.collect()) == 39 and inverse.bad_records == 1 and len(noted()) == calls

@@ -6,13 +6,17 @@ many records it still needs. Tasks that make only cheap calls stay parallel.
 
 from __future__ import annotations
 
+import functools
 import resource
 from itertools import chain, islice
 from time import perf_counter, process_time
+from typing import Callable, Iterator
 
 from gristmill._calls.function import Function
+from gristmill._calls.helpers import Helpers
+from gristmill._calls.window import Window
 from gristmill._task.task import Limit
-from gristmill._task.writer import Records, Writer
+from gristmill._task.writer import Record, Records, Writer
 
 # The first calls of a function without options that are watched.
 WATCHED_CALLS = 16
@@ -36,26 +40,21 @@ def voluntary_switches() -> int:
 class Turn(Writer):
     """Precedes the window of a function."""
 
-    def __init__(self, out: Writer, limit: Limit, is_costly: bool) -> None:
+    def __init__(self, window: Window, limit: Limit, is_costly: bool) -> None:
         """Without `is_costly`, it watches whether the first calls wait for something."""
-        self.out = out
+        self.out = window
         self.limit = limit
         self.is_costly = is_costly
         self.calls_to_watch = WATCHED_CALLS
-        self.keeps_tables = out.keeps_tables
+        self.keeps_tables = window.keeps_tables
 
     def write(self, records: Records) -> None:
         if self.limit.has_turn:
             return self.out.write(records)
 
         records = iter(records)
-        while self.calls_to_watch and not self.is_costly:
-            first = list(islice(records, 1))
-            if not first:
-                return
-            self.calls_to_watch -= 1
-            self.is_costly = self.waits_for(first)
-
+        if isinstance(self.out, Helpers):
+            self.watch(self.out, records)
         if not self.is_costly:
             return self.out.write(records)
 
@@ -63,14 +62,30 @@ class Turn(Writer):
             self.limit.wait_for_turn()
             self.out.write(chain((record,), records))
 
-    def waits_for(self, records: Records) -> bool:
-        """Writes the records. Returns whether their calls have waited for something."""
+    def watch(self, window: Helpers, records: Iterator[Record]) -> None:
+        """Writes records one by one, until a call has waited or enough have not."""
+        while self.calls_to_watch and not self.is_costly:
+            first = list(islice(records, 1))
+            if not first:
+                return
+
+            self.calls_to_watch -= 1
+            stage = window.stage
+            window.stage = stage._replace(apply=functools.partial(self.timed, stage.apply))
+            window.write(first)
+            window.stage = stage
+
+    def timed(self, apply: Callable[[Records], Records], records: Records) -> Iterator[Record]:
+        """Times only the call, because later operators may wait for the program."""
         switches = voluntary_switches()
         idle_before = perf_counter() - process_time()
-        self.out.write(records)
+        results = iter(apply(records))
+        first = list(islice(results, 1))
 
         idle_seconds = perf_counter() - process_time() - idle_before
-        return idle_seconds > WAITING_SECONDS and voluntary_switches() > switches
+        self.is_costly = idle_seconds > WAITING_SECONDS and voluntary_switches() > switches
+        yield from first
+        yield from results
 
     def end_input_frame(self, length: int) -> None:
         self.out.end_input_frame(length)
