@@ -281,6 +281,8 @@ class Helpers(Window):
         # If records share objects, a call may still change the later ones.
         may_look_ahead = self.aliases is None
         if may_look_ahead and saved_calls.look_ahead(record, source):
+            if self.verdict:
+                self.verdict.succeed()
             self.out.write(saved_calls.replayed(record, later, self.results))
             return True
 
@@ -288,7 +290,8 @@ class Helpers(Window):
         if not outcome:
             return False
 
-        self.out.write(self.results(outcome))
+        for part, saved in saved_calls.parts_of(record, outcome):
+            self.out.write(self.results(saved) if saved else self.call_and_save(part))
         return True
 
     def call(self, record: Record, item: Item) -> tuple[Outcome, str | None]:
@@ -321,6 +324,10 @@ class Helpers(Window):
             return outcome, evidence_of_state
 
         if perf_counter() - started <= self.min_seconds_to_save:
+            return outcome, evidence_of_state
+
+        # A function with options has checked its results within the call.
+        if is_checked and self.saved_calls and not self.saved_calls.fits(outcome):
             return outcome, evidence_of_state
 
         evidence_of_state = evidence_of_state or self.watch.evidence()

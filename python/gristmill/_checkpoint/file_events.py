@@ -19,6 +19,8 @@ from gristmill._checkpoint.file_states import CONTENT, DATABASE, MATCHES, NAMES,
 from gristmill._checkpoint.observer import MADE, REMOVED, THREAD, Given, Observer
 from gristmill._checkpoint.task_files import WRITTEN
 from gristmill._script import context
+from gristmill._task.frames import Up
+from gristmill._task.streams import Streams
 
 # The kind of use and the path, or None if an event concerns no file.
 Use = Optional[Tuple[str, Any]]
@@ -67,11 +69,26 @@ def hook(event: str, arguments: tuple[Any, ...]) -> None:
         report(USES[event], arguments, sys._getframe().f_back)
 
 
-@functools.wraps(STAT)
-def observed_stat(path: Any, **options: Any) -> os.stat_result:
-    if context.observer and not THREAD.is_busy and options.get("dir_fd") is None:
-        report(lambda: (STATUS, path), (), sys._getframe().f_back)
-    return STAT(path, **options)
+class ObservedStat:
+    """Like `os.stat`, and unlike a function, it does not become a method in a class."""
+
+    def __init__(self) -> None:
+        functools.update_wrapper(self, STAT)
+
+    def __call__(self, path: Any, **options: Any) -> os.stat_result:
+        if context.observer and not THREAD.is_busy and options.get("dir_fd") is None:
+            report(lambda: (STATUS, path), (), sys._getframe().f_back)
+        return STAT(path, **options)
+
+
+OBSERVED_STAT = ObservedStat()
+
+
+def replace_stat(old: object, new: object) -> None:
+    # Up to Python 3.10, `pathlib` has its own reference.
+    for owner in (os, getattr(sys.modules.get("pathlib"), "_NormalAccessor", None)):
+        if getattr(owner, "stat", None) is old:
+            setattr(owner, "stat", new)  # noqa: B010
 
 
 def report(
@@ -99,7 +116,7 @@ def add_hook() -> None:
     sys.addaudithook(hook)
     for functions in (os.supports_dir_fd, os.supports_fd, os.supports_follow_symlinks):
         if STAT in functions:
-            functions.add(observed_stat)
+            functions.add(OBSERVED_STAT)
 
 
 def begin(log: str | None) -> Observer:
@@ -107,16 +124,30 @@ def begin(log: str | None) -> Observer:
     end()
     add_hook()
     started = Observer(log)
-    if os.stat is STAT:
-        os.stat = observed_stat  # type: ignore[assignment, unused-ignore]
+    replace_stat(STAT, OBSERVED_STAT)
     context.observer = started
     return started
 
 
 def end() -> None:
     context.observer = None
-    if os.stat is observed_stat:
-        os.stat = STAT
+    replace_stat(OBSERVED_STAT, STAT)
+
+
+def end_loading(streams: Streams) -> str:
+    """For a job file: returns the log so far, and sends further lines to the program."""
+    started = context.observer
+    assert started and started.log, "`begin` comes first"
+    started.watch(())
+
+    def send(line: bytes) -> None:
+        # The frames of a forked child would interleave with its parent's.
+        if streams.owner == os.getpid():
+            streams.write(Up.NOTE, b"\0", line)
+
+    started.log.send = send
+    with open(started.log.path, errors="replace") as file:
+        return file.read()
 
 
 def outdate_instances() -> None:

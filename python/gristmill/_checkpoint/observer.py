@@ -41,6 +41,8 @@ REMOVED = "removed"
 # Maximum entries of kept files that a saved call lists. More become a block, which is saved once.
 MAX_LISTED = 32
 NO_FILES = ("/dev/", "/proc/", "/sys/")
+# The folder of the packages that are shipped with a job.
+WHEELS = "/.wheels/"
 # Seconds by which the timestamp of a file may lag the clock.
 TIMESTAMP_MARGIN = 0.02
 
@@ -155,8 +157,10 @@ class Observer:
 
     def see(self, kind: str, given_path: str, frame: types.FrameType | None) -> None:
         path = os.path.abspath(given_path)
+        if path.startswith(NO_FILES) or WHEELS in path:
+            return
         # The results for most paths are needed only once, so bypass the cache.
-        if path.startswith(NO_FILES) or not is_user_file.__wrapped__(path + os.sep):
+        if not is_user_file.__wrapped__(path + os.sep):
             return
 
         opener = Opener(frame)
@@ -234,7 +238,9 @@ class Observer:
             owners |= objects & function.user.owners
             function.keep(entry)
         codes = list(map(weakref.ref, opener.codes() if opener.user_frames else ()))
-        kept = KEPT.setdefault(frozenset(owners), Kept({}, codes, opener.is_top_level))
+        kept = KEPT.setdefault(frozenset(owners), Kept({}, [], opener.is_top_level))
+        # New code may have the ids of code that is gone.
+        kept.codes[:] = codes
         kept.states[kind, name] = entry[2]
 
     def add_written(self, function: str, path: str, name: str) -> None:

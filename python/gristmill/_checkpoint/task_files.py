@@ -10,11 +10,12 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+from typing import Callable
 
 from gristmill._checkpoint import file_states, source_files
 from gristmill._checkpoint.file_states import Entry, Roots
 
-# The log's name, as in runners/src/python/interpreter/file.rs.
+# The log's name, as in runners/src/python/interpreter/opened.rs.
 NAME = ".opened"
 # The kind of a line that says that a function has written a file. Its reads of that file in the
 # same interpreter and job then do not count.
@@ -33,6 +34,8 @@ MAX_SPARE_LINES = 1000
 class Log:
     def __init__(self, path: str) -> None:
         self.path = path
+        # Takes the lines in place of the file, once a job file is loaded.
+        self.send: Callable[[bytes], None] | None = None
         self.writer = os.urandom(4).hex()
         self.lines: set[tuple[str, Entry]] = set()
 
@@ -43,8 +46,11 @@ class Log:
             self.lines.clear()
         self.lines.add((function, entry))
 
+        line = line_of(self.writer, function, entry)
+        if self.send:
+            return self.send(line)
         with open(self.path, "ab", buffering=0) as file:
-            file.write(line_of(self.writer, function, entry))
+            file.write(line)
 
 
 def line_of(writer: str, function: str, entry: Entry) -> bytes:
@@ -87,7 +93,6 @@ def check(path: str, roots: Roots) -> dict[str, str]:
 
 
 def rewrite(path: str, changes: dict[str, str], entries: list[Entry]) -> None:
-    """A sandbox allows no other file, so it is rewritten in place."""
     lines = b"".join(line_of("", "", entry) for entry in entries)
     # Write before truncating. An empty log would give tasks their first fingerprints again.
     with open(path, "r+b") as file:

@@ -33,7 +33,7 @@ GC_THRESHOLDS = (100_000, 20, 100)
 LARGE_BLOCK_BYTES = 16 << 20
 
 
-def load_job_file(path: str) -> tuple[Program, dict[str, object]]:
+def load_job_file(path: str, streams: Streams) -> tuple[Program, dict[str, object]]:
     """Loads a job file, and returns it with its description for the program."""
     from gristmill._job_file.job import Job
 
@@ -51,7 +51,7 @@ def load_job_file(path: str) -> tuple[Program, dict[str, object]]:
 
         definition.update(fingerprints.of_file(job, path))
     if context.observer:
-        context.observer.watch(())
+        definition["opened"] = file_events.end_loading(streams)
 
     if os.environ.get("GRISTMILL_CHECK"):
         from gristmill._job_file import check
@@ -72,7 +72,7 @@ def run(path: str, server: Server) -> None:
         profile.begin()
         program_of = lambda plan_path: load(plan_path or path)  # noqa: E731
     else:
-        job, definition = load_job_file(path)
+        job, definition = load_job_file(path, server.streams)
         program_of = lambda _: job  # noqa: E731
 
     # A batch has many small objects without cycles, so collect garbage rarely.

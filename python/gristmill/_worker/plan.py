@@ -16,7 +16,7 @@ import pickle
 import re
 import sys
 import time
-from typing import IO, TYPE_CHECKING, Any, Iterator, Mapping, NamedTuple, Sequence
+from typing import IO, TYPE_CHECKING, Any, Iterable, Iterator, Mapping, NamedTuple, Sequence
 
 from gristmill._calls.actors import ActorConfig
 from gristmill._calls.function import Function
@@ -263,6 +263,7 @@ def load(path: str) -> Plan:
         fields, plan_classes = Unpickler(file, plan_folder, names).load()[:2]
 
     classes.register(plan_classes)
+    classes.of_plan = dict(plan_classes)
     user_warnings.use_filters(caller.filters)
     module_values.adopt(caller.variables.get("sent", ()))
     has_recent_caller = isinstance(package_version, int) and package_version >= RECENT_CALLER
@@ -287,7 +288,7 @@ def observe_files(variables: Mapping[str, Any]) -> None:
 
     if has_checkpoint:
         if observer.forget_changed() or has_run_unobserved:
-            unload_user_modules()
+            unload(modules_without_native_code())
             file_events.outdate_instances()
         file_events.begin(variables["opened"])
     has_run_unobserved = not has_checkpoint
@@ -312,6 +313,7 @@ def adopt_caller_process(process: Process) -> None:
 
     Unloads the user's modules if any was edited.
     """
+    global imports_started
     os.chdir(process.folder)
     if process.writes_bytecode:
         cache_bytecode(process.bytecode_folder)
@@ -334,16 +336,22 @@ def adopt_caller_process(process: Process) -> None:
     has_same_places = sys.path == process.path and not has_moved
     are_current = has_same_places and all(map(is_unchanged, modules.values()))
     if not are_current:
-        unload_user_modules()
+        unload(modules)
+        imports_started = time.time()
         sys.path[:] = process.path
     importlib.invalidate_caches()
 
 
-def unload_user_modules() -> None:
-    global imports_started
-    for name in user_modules(tuple(sys.modules)):
+def modules_without_native_code() -> list[str]:
+    """The user's modules, except for packages that may refuse to be imported twice."""
+    modules = user_modules(tuple(sys.modules))
+    native = {name.partition(".")[0] for name, file in modules.items() if file.endswith(".so")}
+    return [name for name in modules if name.partition(".")[0] not in native]
+
+
+def unload(modules: Iterable[str]) -> None:
+    for name in modules:
         del sys.modules[name]
-    imports_started = time.time()
     user_modules.cache_clear()
 
 

@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
-use std::{fs, io};
 
 use gristmill_engine::error::Error;
 use gristmill_engine::job::Context;
@@ -15,6 +14,7 @@ use gristmill_engine::sync::lock;
 use super::attached::Attached;
 use super::flags::Flags;
 use super::kept::Kept;
+use super::opened::OpenedLog;
 use super::package;
 use super::pool::{Channel, Interpreter, Pool};
 use super::reports::{Defined, Notes};
@@ -26,10 +26,6 @@ use crate::python::install::installation::{self, Installation, Launcher};
 use crate::python::install::warm::Cache;
 use crate::python::saved::library::Library;
 use crate::trial::{Kind, Trial};
-
-/// The log of the files that a job file's functions have opened, as in `_checkpoint/task_files.py`. The checkpoint holds
-/// it, and each interpreter's folder has a link of the same name.
-const OPENED: &str = ".opened";
 
 /// The interpreters of `--resident`.
 static RESIDENT: Mutex<Option<Arc<Interpreters>>> = Mutex::new(None);
@@ -101,12 +97,14 @@ impl File {
             }
         };
 
+        let of_job_file = flags.checkpoint.as_ref().filter(|_| flags.plan.is_none());
+        let opened = of_job_file.map(|folder| OpenedLog::new(&folder_in(folder, &flags)));
         let planned = flags.plan.clone().map(Defined::of_plan);
         Ok(Self {
             installation,
             flags,
             is_here: matches!(files, Files::Here),
-            notes: Notes::default(),
+            notes: Notes::new(opened),
             offers: Offers::default(),
             checkpoint,
             library: OnceLock::new(),
@@ -156,9 +154,8 @@ impl File {
             environment.push(("GRISTMILL_FINGERPRINTS".into(), "1".into()));
         }
 
-        let mut sandbox = self.flags.sandbox.clone();
-        sandbox.sandbox_write.extend(self.opened_log());
-        let command = loaded.launcher.command(&[], |words| place.command(&sandbox, words, environment, folder));
+        let command =
+            loaded.launcher.command(&[], |words| place.command(&self.flags.sandbox, words, environment, folder));
         let idle_timeout = match self.flags.timeout {
             0 => None,
             seconds => Some(Duration::from_secs(seconds)),
@@ -170,21 +167,12 @@ impl File {
         Command { idle_timeout, prefix, ..command }
     }
 
-    /// The path of [`OPENED`], if a job file has a checkpoint. The calling program names the log of a Dataset.
-    fn opened_log(&self) -> Option<PathBuf> {
-        if self.flags.plan.is_some() {
-            return None;
-        }
-        let folder = folder_in(self.flags.checkpoint.as_ref()?, &self.flags);
-        std::path::absolute(folder.join(OPENED)).ok()
-    }
-
     /// Starts an interpreter, or connects to the one that `--attach` names.
     pub(crate) fn interpreter(&self, loaded: &Loaded) -> Result<Interpreter, AttemptError> {
         let folder = loaded.place.files.attempt()?;
-        if let Some(log) = self.opened_log() {
-            let failed = |source| Error::Write { action: "create the checkpoint", path: log.clone(), source };
-            link_log(&log, folder.path()).map_err(failed)?;
+        if let Some(log) = &self.notes.opened {
+            let is_first = self.interpreters.loaded.get().is_none();
+            log.provide(folder.path(), is_first)?;
         }
 
         let command = self.command(loaded, folder.path());
@@ -238,6 +226,9 @@ impl File {
                 });
                 let first = first.map_err(|error| installation::unloaded(&self.installation.name, error, context))?;
                 pool.put(first);
+                if let Some(log) = &self.notes.opened {
+                    log.replace(&std::mem::take(&mut loaded.defined.opened))?;
+                }
 
                 if let Some(trial) = &self.trial {
                     let mut functions = std::mem::take(&mut loaded.defined.functions);
@@ -257,13 +248,6 @@ impl File {
         }
         Ok(self.planned.as_ref().unwrap_or(&loaded.defined))
     }
-}
-
-/// Creates the log if it is missing, and links it into an interpreter's folder.
-fn link_log(log: &Path, folder: &Path) -> io::Result<()> {
-    fs::create_dir_all(log.parent().unwrap_or(log))?;
-    fs::OpenOptions::new().create(true).append(true).open(log)?;
-    std::os::unix::fs::symlink(log, folder.join(OPENED))
 }
 
 /// The checkpoint of a job, below the folder that the user has named.

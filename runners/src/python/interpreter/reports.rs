@@ -10,6 +10,7 @@ use gristmill_engine::steps::Graph;
 use gristmill_engine::sync::lock;
 use serde::{Deserialize, Serialize};
 
+use super::opened::{self, OpenedLog};
 use crate::python::plan::Plan;
 use crate::trial::Function;
 
@@ -28,6 +29,8 @@ pub(crate) struct Defined {
     pub(crate) fingerprints: BTreeMap<String, String>,
     /// For a checkpoint, a digest of each dependency of the functions, keyed by the name that the user sees.
     pub(crate) dependencies: BTreeMap<String, String>,
+    /// For a checkpoint, the new content of the [`OpenedLog`].
+    pub(crate) opened: String,
     /// For a check, the file's functions.
     pub(crate) functions: Vec<Function>,
 }
@@ -40,12 +43,26 @@ impl Defined {
 
 /// The notes that a job's tasks have issued on this machine, kept to suppress duplicates.
 #[derive(Default)]
-pub(crate) struct Notes(Mutex<BTreeSet<String>>);
+pub(crate) struct Notes {
+    issued: Mutex<BTreeSet<String>>,
+    /// Gets the notes that are lines for it, if a job file has a checkpoint.
+    pub(super) opened: Option<OpenedLog>,
+}
 
 impl Notes {
+    pub(super) fn new(opened: Option<OpenedLog>) -> Self {
+        Self { issued: Mutex::default(), opened }
+    }
+
     /// Forwards a note to the observer, unless it is a duplicate.
     pub(crate) fn add(&self, note: &str, observer: &dyn Observer) {
-        let is_new = lock(&self.0).insert(note.into());
+        if let Some(log) = &self.opened
+            && let Some(line) = note.strip_prefix(opened::MARK)
+        {
+            return log.append(line, observer);
+        }
+
+        let is_new = lock(&self.issued).insert(note.into());
         if is_new {
             observer.note(note);
         }
@@ -54,7 +71,7 @@ impl Notes {
     /// Like [`Notes::add`], for a warning. `warning` is a line of text followed by JSON data.
     pub(crate) fn add_warning(&self, warning: &str, observer: &dyn Observer) {
         let Some((text, data)) = warning.split_once('\n') else { return };
-        let is_new = lock(&self.0).insert(warning.into());
+        let is_new = lock(&self.issued).insert(warning.into());
         if is_new {
             observer.warning(text, data);
         }
