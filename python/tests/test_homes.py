@@ -14,11 +14,11 @@ from gristmill._checkpoint import homes
 from gristmill._client.checkpoints import Checkpoint
 
 
-def run(path: str, code: str, checkpoint: str = "shop/kept", rest: str = "") -> str:
+def run(path: str, code: str, checkpoint: str = "shop/kept", rest: str = "", identity: str = "first") -> str:
     """Writes a script whose function is `code`, and returns the line of that function."""
     Path(path).parent.mkdir(parents=True, exist_ok=True)
     Path(path).write_text(f"{code}\n{rest}")
-    return homes.line_of(Checkpoint(checkpoint, cluster=None), "identity", os.path.realpath(path), code, "ask")
+    return homes.line_of(Checkpoint(checkpoint, cluster=None, retries_failed=True), identity, os.path.realpath(path), code, "ask")
 
 
 def test_an_edit_keeps_the_line_and_another_script_gets_its_own() -> None:
@@ -34,6 +34,14 @@ def test_a_renamed_script_keeps_its_line() -> None:
     line = run("shop/b.py", "two")
     os.rename("shop/b.py", "shop/c.py")
     assert run("shop/c.py", "two", rest="more") == run("shop/c.py", "three") == line
+
+
+def test_a_rename_holds_for_a_version_that_is_used_again_later() -> None:
+    run("shop/a.py", "one")
+    run("shop/a.py", "two", identity="second")
+    os.rename("shop/a.py", "shop/b.py")
+    run("shop/b.py", "two", identity="second")
+    assert run("shop/b.py", "three") == ""
 
 
 @pytest.mark.parametrize("move", [shutil.move, shutil.copytree])

@@ -19,6 +19,8 @@ if TYPE_CHECKING:
 PATH_VARIABLES = ("__file__", "__session__", "__vsc_ipynb_file__")
 # Maximum homes of one identity. The one that has been unchanged for longest is forgotten.
 MAX_HOMES = 1000
+# The claims that say which files were renamed, for the functions that they have not called since.
+RENAMES = "renames"
 
 
 class Home(NamedTuple):
@@ -53,15 +55,18 @@ def line_of(checkpoint: Checkpoint, identity: str, path: str, code: str, title: 
 
     with claims.editing(checkpoint, identity) as stored:
         homes = [Home(*(claim.get(name, "") for name in Home._fields)) for claim in stored]
-        homes = Lines(homes, folder, title).with_home(home)
+        homes = Lines(homes, checkpoint, folder, title).with_home(home)
         if homes[-1]._asdict() not in stored or len(homes) != len(stored):
             stored[:] = [known._asdict() for known in homes[-MAX_HOMES:]]
     return homes[-1].line
 
 
 class Lines:
-    def __init__(self, homes: list[Home], folder: str | None, title: str) -> None:
+    def __init__(
+        self, homes: list[Home], checkpoint: Checkpoint, folder: str | None, title: str
+    ) -> None:
         self.homes = homes
+        self.checkpoint = checkpoint
         self.folder = folder
         self.title = title
 
@@ -102,15 +107,30 @@ class Lines:
             return same[0] if same else None
 
         gone = [home for home in reversed(self.homes) if self.is_gone(home)]
-        for home in gone:
-            if home.source == new.source or home.code == new.code:
-                return home
+        renamed = self.renamed_among(gone, new) if gone else None
+        if renamed:
+            return renamed
 
         if any(home.code == new.code for home in self.homes):
             return None
         name = os.path.basename(new.path)
         namesakes = [home for home in gone if os.path.basename(home.path) == name]
         return namesakes[0] if len({home.line for home in namesakes}) == 1 else None
+
+    def renamed_among(self, gone: list[Home], new: Home) -> Home | None:
+        with claims.editing(self.checkpoint, RENAMES) as renames:
+            old_paths = {rename["old"] for rename in renames if rename["new"] == new.path}
+            for home in gone:
+                if home.path in old_paths:
+                    return home
+                if home.source == new.source or home.code == new.code:
+                    old_paths = {rename["old"] for rename in renames if rename["new"] == home.path}
+                    old_paths.add(home.path)
+                    others = [rename for rename in renames if rename["old"] not in old_paths]
+                    others += [{"old": path, "new": new.path} for path in sorted(old_paths)]
+                    renames[:] = others[-MAX_HOMES:]
+                    return home
+        return None
 
     def check_edit(self, earlier: Home, new: Home, others: list[Home]) -> None:
         """An edited function must not exchange answers with a file that still has the old one."""
