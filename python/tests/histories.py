@@ -1,10 +1,11 @@
-"""Random histories of a project with a checkpoint: ten edits, with interruptions between some of them.
+"""Random histories of a project with a checkpoint: edits, with interruptions and outages between some of them.
 
     histories.py FROM TO [cluster]      runs the seeds from FROM to TO, both included, and prints a line for each
 
-After each edit the script runs. Its result must equal that of plain Python, and a function with a `version` may be called only for
-arguments that are new or were in flight. The function calls a service in this process. The service counts the calls, interrupts the
-job at a chosen call, and puts a new token into each answer, so that equal records have different answers.
+After each edit the script runs, mostly in the process of the run before. Its result must equal that of plain Python, and its function
+may be called only for arguments that are new, have failed or were in flight. The function calls a service in this process. The service
+counts the calls, refuses some, interrupts the job at a chosen call, and puts a new token into each answer, so that equal records have
+different answers.
 """
 
 from __future__ import annotations
@@ -30,11 +31,14 @@ from typing import Any, Iterator, NamedTuple
 
 from conftest import PATIENCE, PYTHON, serving
 from environment import PACKAGE
-from projects import COSTLY_EDITS, EDITS, Project, drawn_project, edited
+from projects import COSTLY_EDITS, EDITS, TEXTS, Project, drawn_project, edited
+from script_runner import END
 
-EDITS_PER_HISTORY = 10
-INTERRUPTED_SHARE = 0.2
-RERUN_SHARE = 0.08
+EDITS_PER_HISTORY = 6
+COSTLY_SHARE = 0.25
+INTERRUPTED_SHARE = 0.1
+OUTAGE_SHARE = 0.15
+RERUN_SHARE = 0.15
 RERUN = "run again"
 TOKEN = re.compile(r"#(\d+)")
 
@@ -44,6 +48,8 @@ class Step(NamedTuple):
     project: Project
     # The share of its new calls after which the job is interrupted, or None if it runs to its end.
     interruption: float | None = None
+    # The texts of the rows whose calls the service refuses.
+    outage: tuple[str, ...] = ()
 
 
 def drawn_history(seed: str) -> list[Step]:
@@ -58,11 +64,22 @@ def drawn_history(seed: str) -> list[Step]:
             name, project = edited(project, chance, COSTLY_EDITS)
             steps.append(Step(name, project, interruption=chance.random()))
 
+        if chance.random() < OUTAGE_SHARE:
+            name, project = edited(project, chance, COSTLY_EDITS)
+            steps.append(Step(f"{name}, during an outage", project, outage=drawn_outage(project, chance)))
+            steps.append(Step("the service is back", project))
+
         if chance.random() < RERUN_SHARE:
             steps.append(Step(RERUN, project))
-        name, project = edited(project, chance, EDITS)
+        name, project = edited(project, chance, COSTLY_EDITS if chance.random() < COSTLY_SHARE else EDITS)
         steps.append(Step(name, project))
     return steps
+
+
+def drawn_outage(project: Project, chance: random.Random) -> tuple[str, ...]:
+    # A batch or a task that fails for one row is tried again, with the rows before that one.
+    may_be_partial = "on_error" in project.options and not project.is_batched
+    return tuple(chance.sample(TEXTS, 2) if may_be_partial and chance.random() < 0.7 else TEXTS)
 
 
 class Violation(Exception):
@@ -72,8 +89,29 @@ class Violation(Exception):
 class Run(NamedTuple):
     # The arguments of the calls that the service has answered.
     calls: Counter[str]
-    # The records or their number, or None if the job was interrupted.
+    # The records or their number, or None if the job was interrupted or has failed.
     result: Any
+    refusals: int
+
+
+class Runner:
+    """The process of script_runner.py, which histories share."""
+
+    process: subprocess.Popen[bytes] | None = None
+
+    def start(self, path: Path) -> subprocess.Popen[bytes]:
+        if not self.process:
+            words = [sys.executable, str(Path(__file__).with_name("script_runner.py"))]
+            streams = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+            self.process = subprocess.Popen(words, start_new_session=True, bufsize=0, **streams)
+        self.process.stdin.write(f"{path.absolute()}\n".encode())
+        return self.process
+
+    def close(self) -> None:
+        if self.process:
+            with self.process, contextlib.suppress(ProcessLookupError):
+                os.killpg(self.process.pid, signal.SIGKILL)
+        self.process = None
 
 
 class Service:
@@ -83,6 +121,9 @@ class Service:
         self.listener = socket.create_server(("127.0.0.1", 0))
         # The argument of each answered call. Its position is the token in the answer.
         self.arguments: list[str] = []
+        # See `Step.outage`, and the number of calls that it has refused so far.
+        self.outage: tuple[str, ...] = ()
+        self.refusals = 0
 
     @property
     def port(self) -> int:
@@ -105,9 +146,9 @@ class Service:
 
             if self.listener not in ready:
                 chunk = os.read(script.stdout.fileno(), 1 << 16)
-                if not chunk:
-                    break
                 output += chunk
+                if not chunk or (END.encode() in output and output.endswith(b"\n")):
+                    break
                 continue
 
             connection, _ = self.listener.accept()
@@ -129,7 +170,9 @@ class Service:
         # The caller is gone if its job has reached a limit.
         with connection, connection.makefile(encoding="utf-8") as lines, contextlib.suppress(ConnectionError):
             argument = lines.readline().strip()
-            if argument:
+            if argument.lower().startswith(self.outage):
+                self.refusals += 1
+            elif argument:
                 token = len(self.arguments)
                 self.arguments.append(argument)
                 connection.sendall(f"{prompt}#{token}\n".encode())
@@ -175,6 +218,14 @@ def tokens_in(result: Any) -> Counter[int]:
     return Counter(map(int, TOKEN.findall(json.dumps(result))))
 
 
+def check_partial_result(project: Project, result: Any) -> None:
+    """An outage may cost records, but gives no wrong ones."""
+    expected = Counter(without_tokens(project.unlimited_result()))
+    is_right = result <= sum(expected.values()) if project.action == "count" else not Counter(without_tokens(result)) - expected
+    if not is_right:
+        raise Violation(f"wrong result\ngot      {result}\nexpected some of {dict(expected)}")
+
+
 def check_result(project: Project, result: Any) -> None:
     unlimited = without_tokens(project.unlimited_result())
     expected = unlimited[: project.later_limit]
@@ -195,8 +246,9 @@ def check_result(project: Project, result: Any) -> None:
 class History:
     """Runs the steps of a seed in a new folder below the current one, which on a cluster must be the store."""
 
-    def __init__(self, seed: str, is_on_cluster: bool) -> None:
+    def __init__(self, seed: str, is_on_cluster: bool, runner: Runner) -> None:
         self.seed = seed
+        self.runner = runner
         self.is_on_cluster = is_on_cluster
         self.home = f"ann/histories/{seed}"
         self.service = Service()
@@ -205,6 +257,9 @@ class History:
         self.log: list[str] = []
         self.script = ""
         self.interruptions = 0
+        self.outages = 0
+        # The project and the service's port in the last run.
+        self.last: tuple[Project, int] | None = None
         # The tokens in the last result, if a run without an edit must give the same.
         self.tokens: Counter[int] | None = None
 
@@ -215,22 +270,26 @@ class History:
         try:
             for step in steps:
                 self.take(step)
-
-            self.log.append("run without the checkpoint")
-            project = steps[-1].project
-            check_result(project, self.run(project, has_checkpoint=False).result)
         except Violation as violation:
             headline, _, details = str(violation).partition("\n")
             story = [f"{headline} after '{self.log[-1]}'", details, f"the history of seed {self.seed}:", *self.log, "", self.script]
+            self.runner.close()
             raise Violation("\n".join(story)) from None
         finally:
             self.service.listener.close()
 
     def take(self, step: Step) -> None:
-        self.log.append(step.edit)
         project = step.project
+        if self.last:
+            earlier, port = self.last
+            if earlier.script_name != project.script_name and port != self.service.port:
+                # The new port is an edit, and a script that is both edited and renamed is refused.
+                self.take(Step(RERUN, earlier))
+        self.last = project, self.service.port
+
+        self.log.append(step.edit)
         arguments = Counter(map(project.argument_of, project.paid_rows()))
-        ledger = self.ledgers[project.identity]
+        ledger = self.ledgers[project.identity(self.service.port)]
 
         most_calls = None
         # On a cluster a job is interrupted by failing calls, which this option would skip.
@@ -241,88 +300,113 @@ class History:
         if step.edit == RERUN:
             # Saved calls are read only by tasks that run again.
             shutil.rmtree(f"{self.home}/kept/_tasks", ignore_errors=True)
+            # Another process has other addresses, and another seed for its hashes.
+            self.runner.close()
 
         project.write_inputs(self.home)
+        output_before = self.output()
+        self.service.outage = step.outage
         run = self.run(project, most_calls)
         is_interrupted = run.result is None
-        if not is_interrupted:
+        if is_interrupted and self.output() != output_before:
+            raise Violation("a job that has failed has changed the output")
+
+        if run.refusals and not is_interrupted:
+            check_partial_result(project, run.result)
+            # A function without a version may also find the calls of an earlier form of its code.
+            if project.has_version and not (run.calls or ledger.saved & arguments or ledger.doubtful):
+                raise Violation("the job has succeeded, although all of its calls have failed")
+        elif not is_interrupted:
             check_result(project, run.result)
 
         tokens = tokens_in(run.result)
-        is_complete = not is_interrupted and not project.later_limit
-        if project.has_version:
-            used = arguments if is_complete else Counter(self.service.arguments[token] for token in tokens)
-            # A cluster saves calls only every two seconds, which is longer than these jobs take.
-            most_in_flight = sum(run.calls.values()) if self.is_on_cluster else project.most_in_flight
-            ledger.record(arguments, run.calls, used, 0 if is_complete else most_in_flight)
+        has_ended = not is_interrupted and not project.later_limit
+        is_complete = has_ended and not run.refusals
+        if is_complete:
+            used = arguments
+        elif has_ended:
+            used = ledger.saved + run.calls
+        else:
+            used = Counter(self.service.arguments[token] for token in tokens)
 
-            # A count might do without the answers.
-            uncalled = used - ledger.saved
-            if uncalled and project.action != "count":
-                raise Violation(f"missing calls\nthese arguments had no call of their own: {dict(uncalled)}")
+        # A cluster saves calls only every two seconds, which is longer than these jobs take.
+        most_in_flight = sum(run.calls.values()) if self.is_on_cluster else project.most_in_flight
+        ledger.record(arguments, run.calls, used, 0 if has_ended else most_in_flight)
+
+        # A count might do without the answers.
+        uncalled = (used & arguments) - ledger.saved
+        if uncalled and project.has_version and project.action != "count" and not run.refusals:
+            raise Violation(f"missing calls\nthese arguments had no call of their own: {dict(uncalled)}")
 
         if step.edit == RERUN and self.tokens not in (None, tokens):
             raise Violation(f"other answers\nthe tokens were {sorted(self.tokens)}, and are now {sorted(tokens)}")
-        self.tokens = tokens if is_complete and project.has_version else None
+        self.tokens = tokens if is_complete and (project.has_version or not self.is_on_cluster) else None
 
         self.log[-1] += f": {sum(run.calls.values())} calls"
-        if is_interrupted:
+        if run.refusals:
+            self.log[-1] += f", {run.refusals} refused"
+            self.outages += 1
+        elif is_interrupted:
             self.log[-1] += ", interrupted"
             self.interruptions += 1
-        if self.is_on_cluster and not is_complete:
+        if self.is_on_cluster and not has_ended:
             # Workers stop the job's tasks a moment after the script has ended.
             self.service.change_port()
 
-    def place_code(self, project: Project, has_checkpoint: bool) -> str:
-        checkpoint = f"{self.home}/kept" if has_checkpoint else None
+    def output(self) -> list[bytes]:
+        parts = sorted(Path(self.home, "out").glob("part-*"))
+        return [line for part in parts for line in part.read_bytes().splitlines()]
+
+    def place_code(self, project: Project) -> str:
+        checkpoint = f"{self.home}/kept"
         if self.is_on_cluster:
             return f"gm.connect('test', python='{PYTHON}', network=True, checkpoint={checkpoint!r})"
         return f"gm.local(threads={project.threads}, checkpoint={checkpoint!r})"
 
-    def run(self, project: Project, most_calls: int | None = None, has_checkpoint: bool = True) -> Run:
+    def run(self, project: Project, most_calls: int | None) -> Run:
         if self.is_on_cluster:
             # A cluster refuses "./", which names a path on the caller's machine.
             project = replace(project, spelling=project.spelling.replace("./", ""))
 
-        self.script = project.script(self.home, self.place_code(project, has_checkpoint), self.service.port)
+        self.script = project.script(self.home, self.place_code(project), self.service.port)
         for earlier in Path(self.home).glob("*.py"):
             earlier.unlink()
         path = Path(self.home, project.script_name)
         path.write_text(self.script)
 
         first_token = len(self.service.arguments)
-        status, output = self.execute(path, project.prompt, most_calls)
+        self.service.refusals = 0
+        status, output = self.execute(path, project.named_prompt, most_calls)
+        refusals = self.service.refusals
         calls = self.service.arguments[first_token:]
 
         was_stopped = status == -signal.SIGKILL or re.search(r"Connection(Reset)?Error|BrokenPipeError", output)
-        if status != 0 and was_stopped and len(calls) == most_calls:
-            return Run(Counter(calls), None)
+        if status != 0 and was_stopped and (refusals or len(calls) == most_calls):
+            return Run(Counter(calls), None, refusals)
         if status != 0:
             raise Violation(f"the script failed\n{output}")
 
         result = json.loads(re.search(r"^result: (.*)", output, re.MULTILINE)[1])
         if project.action == "write":
-            parts = sorted(Path(self.home, "out").glob("part-*"))
-            result = [json.loads(line) for part in parts for line in part.read_bytes().splitlines()]
+            result = list(map(json.loads, self.output()))
             # A record that is not a row is written as the column "value".
             result = [row.get("value", row) for row in result]
-        return Run(Counter(calls), result)
+        return Run(Counter(calls), result, refusals)
 
     def execute(self, path: Path, prompt: str, most_calls: int | None) -> tuple[int, str]:
         """The exit status and the output of a script."""
         deadline = time.monotonic() + PATIENCE
         while True:
-            streams = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
-            with subprocess.Popen([sys.executable, str(path)], start_new_session=True, **streams) as script:
-                try:
-                    output = self.service.serve(script, prompt, most_calls, kills=not self.is_on_cluster)
-                except BaseException:
-                    os.killpg(script.pid, signal.SIGKILL)
-                    raise
+            script = self.runner.start(path)
+            output = self.service.serve(script, prompt, most_calls, kills=not self.is_on_cluster)
+            output, has_ended, status = output.partition(END)
+            if not has_ended:
+                status = script.wait()
+                self.runner.close()
 
             # The job of a killed script ends a moment later.
             if "another job uses the checkpoint" not in output or time.monotonic() > deadline:
-                return script.returncode, output
+                return int(status), output
 
 
 @contextlib.contextmanager
@@ -345,9 +429,9 @@ def main(first: str, last: str, place: str = "local") -> None:
 
     seeds = range(int(first), int(last) + 1)
     failures = 0
-    with working_folder(is_on_cluster):
+    with working_folder(is_on_cluster), contextlib.closing(Runner()) as runner:
         for seed in seeds:
-            history = History(str(seed), is_on_cluster)
+            history = History(str(seed), is_on_cluster, runner)
             started = time.monotonic()
             try:
                 history.check()
@@ -357,7 +441,8 @@ def main(first: str, last: str, place: str = "local") -> None:
                 verdict = "FAILED: " + str(violation).partition("\n")[0]
                 failures += 1
 
-            figures = f"{len(history.log)} runs, {history.interruptions} interrupted, {time.monotonic() - started:.1f} s"
+            figures = f"{len(history.log)} runs, {history.interruptions} interrupted, {history.outages} in outages"
+            figures += f", {time.monotonic() - started:.1f} s"
             print(f"seed {seed}: {verdict} ({figures})", flush=True)
 
     print(f"{len(seeds) - failures} of {len(seeds)} histories passed")

@@ -48,13 +48,58 @@ ACTIONS = {
 }
 # The last line of the paid function, by method.
 RETURNS = {
-    "map": "answer(ARGUMENT, FACTOR)",
-    "with_column": "answer(ARGUMENT, FACTOR)",
+    "map": "MODEL(answer(ARGUMENT, FACTOR))",
+    "with_column": "MODEL(answer(ARGUMENT, FACTOR))",
     "filter": 'sum(answer(ARGUMENT, FACTOR).partition("#")[0].encode()) % 3 > 0',
     "flat_map": '[answer(ARGUMENT, FACTOR), "more"][: row["n"] % 3]',
     "list": "[answer(ARGUMENT, FACTOR) for row in batch]",
     "pyarrow": '{"answer": [answer(ARGUMENT, FACTOR) for row in batch.to_pylist()]}',
 }
+# How a function without a version gets the text of its prompt's file, which then is part of the service's argument.
+OPENINGS = {
+    "each call": "prompt()",
+    "cached": "cached_prompt()",
+    "constructor": "self.prompt",
+    "some rows": '(prompt() if row["n"] % 2 else "")',
+}
+# The prompt of a project that has no file for it.
+MISSING = "missing"
+PROMPT = """\
+import functools
+import words
+
+
+def prompt():
+    try:
+        with open(words.__path__[0] + "/prompt.txt") as file:
+            return file.read()
+    except FileNotFoundError:
+        return "missing"
+
+
+cached_prompt = functools.lru_cache(None)(prompt)
+"""
+# The edition is in the model's docstring, as a prompt would be.
+MODEL = """\
+import inspect
+import pydantic
+
+
+class Answer(pydantic.BaseModel):
+    "v{edition}"
+
+    text: str
+    score: float = pydantic.Field(1.0, gt=0)
+
+    @pydantic.field_validator("text")
+    @classmethod
+    def stripped(cls, text):
+        return text.strip()
+
+
+def parsed(text):
+    return Answer(text=text)
+"""
 HEAD = """\
 import json
 import socket
@@ -63,13 +108,15 @@ import gristmill as gm
 
 
 def answer(argument, factor):
+    with open("calls.log", "a") as log:
+        print(factor, file=log)
     with socket.socket() as service:
         service.connect(("127.0.0.1", {port}))
         service.sendall(argument.encode() + b"\\n")
         reply = service.makefile().readline().strip()
     if not reply:
         raise ConnectionError("the service has refused the call")
-    return f"v{edition} {{argument}} x{{factor}} {{reply}}"
+    return f"{edition} {{argument}} x{{factor}} {{reply}}"
 """
 
 
@@ -84,7 +131,10 @@ class Project:
     # How the columns that the function reads are known: "inferred", "declared" or "unknown".
     reads: str
     has_version: bool
+    # Whether `depends_on` names the prompt's file. Otherwise a key of `OPENINGS` may say how the function opens it.
     has_prompt: bool
+    opening: str | None
+    has_model: bool
     format: str
     options: tuple[str, ...]
 
@@ -124,9 +174,18 @@ class Project:
         return "repartition" not in self.earlier_steps + self.later_steps
 
     @property
-    def identity(self) -> tuple[object, ...]:
+    def returns_model(self) -> bool:
+        return self.has_model and self.method in ("map", "with_column")
+
+    @property
+    def named_prompt(self) -> str:
+        """The service puts it into its answers."""
+        return self.prompt if self.has_prompt else "plain"
+
+    def identity(self, port: int) -> tuple[object, ...]:
         """Calls with the same identity and argument are interchangeable."""
-        return self.edition, self.factor, self.prompt
+        identity = self.edition, self.factor, self.named_prompt
+        return identity if self.has_version else (*identity, port, self.function_code())
 
     @property
     def most_in_flight(self) -> int:
@@ -143,7 +202,12 @@ class Project:
 
     def argument_of(self, row: Row) -> str:
         cells = row.values() if self.reads == "unknown" else [row["text"], row["n"]]
-        return "/".join(map(str, cells))
+        argument = "/".join(map(str, cells))
+        if not self.opening:
+            return argument
+
+        opens = self.opening != "some rows" or row["n"] % 2
+        return f"{argument}:{self.prompt if opens else ''}"
 
     def paid_rows(self) -> list[Row]:
         """The input of the paid function."""
@@ -154,7 +218,7 @@ class Project:
 
     def results_of(self, row: Row) -> list[Any]:
         """What the paid step makes of a row. Answers lack their tokens."""
-        answer = f"v{self.edition} {self.argument_of(row)} x{self.factor} {self.prompt}"
+        answer = f"v{self.edition} {self.argument_of(row)} x{self.factor} {self.named_prompt}"
         if self.drops_note:
             row = {name: cell for name, cell in row.items() if name != "note"}
 
@@ -178,7 +242,15 @@ class Project:
     # The files.
 
     def write_inputs(self, home: str) -> None:
-        Path(home, "prompt.txt").write_text(self.prompt)
+        # A cluster gets the files of a package.
+        package = Path(home, "words")
+        if not package.exists():
+            package.mkdir()
+            (package / "__init__.py").touch()
+        (package / "prompt.txt").write_text(self.prompt)
+        if self.prompt == MISSING:
+            (package / "prompt.txt").unlink()
+
         for earlier in Path(home).glob("in*"):
             shutil.rmtree(earlier)
         if self.format == "list":
@@ -196,6 +268,10 @@ class Project:
         lines += [f"data = {EARLIER_STEPS[name][0]}" for name in self.earlier_steps]
 
         lines.append(f"data = {self.paid_step_code(home)}")
+        if self.returns_model and self.method == "map":
+            lines.append('data = data.map(lambda model: dict(model)["text"])')
+        elif self.returns_model:
+            lines.append(f'data = data.with_column({self.column!r}, lambda row: dict(row[{self.column!r}])["text"])')
         if self.drops_note and self.keeps_rows:
             lines.append('data = data.drop("note")')
         if self.later_limit:
@@ -204,8 +280,12 @@ class Project:
 
         action = ACTIONS[self.action].format(home=home)
         lines.append(f'print("result:", json.dumps({action}))')
-        head = HEAD.format(port=port, edition=self.edition)
-        return "\n\n".join([head, self.function_code(), "\n".join(lines) + "\n"])
+        heads = [HEAD.format(port=port, edition="{inspect.getdoc(Answer)}" if self.has_model else f"v{self.edition}")]
+        if self.has_model:
+            heads.append(MODEL.format(edition=self.edition))
+        if self.opening:
+            heads.append(PROMPT)
+        return "\n\n".join([*heads, self.function_code(), "\n".join(lines) + "\n"])
 
     def source_code(self, home: str) -> str:
         if self.format == "list":
@@ -222,7 +302,10 @@ class Project:
         if self.reads == "declared":
             argument = '"{text}/{n}".format_map(row)'
 
-        result = RETURNS[self.method].replace("ARGUMENT", argument)
+        if self.opening:
+            argument += f' + ":" + {OPENINGS[self.opening]}'
+
+        result = RETURNS[self.method].replace("ARGUMENT", argument).replace("MODEL", "parsed" if self.has_model else "str")
         result = result.replace("FACTOR", "self.factor" if is_class else "factor")
         body = f"result = {result}\nreturn result\n" if self.is_refactored else f"return {result}\n"
         body = textwrap.indent(body, " " * 8)
@@ -233,6 +316,8 @@ class Project:
 
         if is_class:
             constructor = "    def __init__(self, factor):\n        self.factor = factor\n"
+            if self.opening == "constructor":
+                constructor += "        self.prompt = prompt()\n"
             return f"class Paid:\n{constructor}\n    def __call__(self, {parameters}):\n{body}"
         keyword = "async def" if self.shape == "async" else "def"
         return f"def paid_with(factor):\n    {keyword} paid({parameters}):\n{body}\n    return paid\n"
@@ -250,7 +335,7 @@ class Project:
         if self.has_version:
             options["version"] = str(self.edition)
         if self.has_prompt:
-            options["depends_on"] = f"{home}/prompt.txt"
+            options["depends_on"] = f"{home}/words/prompt.txt"
         if self.reads == "declared":
             options["reads"] = ["text", "n"]
         if self.is_batched:
@@ -291,15 +376,27 @@ def drawn_project(chance: random.Random) -> Project:
     # Both files have this row, so that different tasks have equal records.
     shared_row = drawn_row(chance)
     files = {name: [drawn_row(chance), shared_row, drawn_row(chance), drawn_row(chance)] for name in ("f", "p")}
+    shape = chance.choice(["def", "def", "def", "async", "args", "kwargs"])
+    has_version = chance.random() < 0.5
+
+    openings = [None, "each call", "cached"]
+    if shape in ("args", "kwargs"):
+        openings += ["constructor"] * 2
+    if method not in ("list", "pyarrow"):
+        openings.append("some rows")
+    opening = None if has_version else chance.choice(openings)
+
     return Project(
         files,
         method,
-        shape=chance.choice(["def", "def", "def", "async", "args", "kwargs"]),
+        shape,
         reads=chance.choice(ways_to_read),
-        has_version=chance.random() < 0.88,
-        has_prompt=chance.random() < 0.3,
+        has_version=has_version,
+        has_prompt=not opening and chance.random() < 0.3,
+        opening=opening,
+        has_model=chance.random() < 0.25,
         format=chance.choice(FORMATS),
-        options=tuple(name for name in OPTIONS if chance.random() < 0.15),
+        options=tuple(name for name in OPTIONS if chance.random() < (0.4 if name == "on_error" else 0.15)),
     )
 
 
@@ -426,6 +523,8 @@ COSTLY_EDITS: dict[str, Edit] = {
     "change the code and any version": choosing("edition", [1, 2]),
     "change the argument or captured value": choosing("factor", [1, 2]),
     "edit the prompt": only_if(lambda project: project.has_prompt, choosing("prompt", ["polite", "direct"])),
+    "edit the opened file": only_if(lambda project: bool(project.opening), choosing("prompt", ["polite", "direct"])),
+    "delete or restore the opened file": only_if(lambda project: bool(project.opening), choosing("prompt", ["polite", MISSING])),
 }
 EDITS: dict[str, Edit] = {
     **COSTLY_EDITS,

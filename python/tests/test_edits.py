@@ -23,9 +23,13 @@ class Tariff:
     fee = <fee>
     def total(self, n): return n + self.fee + <method_of_module>
 def scaled(n, base=BASE):
-    return [n, base, LIMITS["most"], importlib.import_module("plug" + "in").N, os.environ["SHOP_" + "RATE"]]
+    return [n, base, LIMITS["most"], importlib.import_module("plug" + "in").N, os.environ["SHOP_" + "RATE"], note(n)]
+def note(n):
+    with open(os.path.join(os.path.dirname(__file__), f"note-{n}")) as file:
+        return file.read()
 """,
     "rules/base.txt": "<file_at_import>",
+    "rules/note-1": "<opened_file>",
     "plugin.py": "N = <plugin>\n",
     "lazy.py": "import deeper\ndef get(): return deeper.N\n",
     "deeper.py": "N = <imported_lazily>\n",
@@ -35,7 +39,7 @@ def scaled(n, base=BASE):
     "archive.zip": "N = <zipped>\n",
 }
 FUNCTIONS = """\
-import dataclasses, datetime, decimal, enum, functools, os, sys
+import dataclasses, datetime, decimal, enum, functools, inspect, os, sys
 import gristmill as gm
 import pure, rules
 decimal.getcontext().prec = 2 + <precision> % 20
@@ -47,6 +51,8 @@ class Order:
     n: int
     tax: int = <default>
     def total(self): return [self.n, self.tax, <method>]
+class Prompt:
+    "<docstring>"
 def handler(): return <handler>
 @functools.lru_cache(None)
 def model(): return <cached>
@@ -63,6 +69,7 @@ def second(values):
     return [(order.total(), tariff.total(1), own, helper(<reduce>)) for order, tariff, own in values]
 def third(value):
     import lazy, outer, zipped
+    value = [value, inspect.getdoc(Prompt)]
     return [value, rules.scaled(1), lazy.get(), outer.get(), zipped.N, str(1 / decimal.Decimal(3)), datetime.datetime.fromtimestamp(0).minute]
 """
 JOB = """

@@ -6,13 +6,14 @@ run histories.py with its seed.
 
 from __future__ import annotations
 
+import contextlib
 import os
 from collections import Counter
 from pathlib import Path
 
 import pytest
 from conftest import SEED
-from histories import History, Ledger, Violation
+from histories import History, Ledger, Runner, Violation
 
 HISTORIES = int(os.environ.get("GRISTMILL_HISTORIES", 2))
 
@@ -22,7 +23,8 @@ HISTORIES = int(os.environ.get("GRISTMILL_HISTORIES", 2))
 @pytest.mark.all_cases
 @pytest.mark.parametrize("number", range(HISTORIES))
 def test_a_history_pays_only_for_new_arguments(number: int) -> None:
-    History(str(SEED + number), is_on_cluster=False).check()
+    with contextlib.closing(Runner()) as runner:
+        History(str(SEED + number), is_on_cluster=False, runner=runner).check()
 
 
 @pytest.mark.one_version
@@ -31,7 +33,8 @@ def test_a_history_pays_only_for_new_arguments(number: int) -> None:
 @pytest.mark.parametrize("number", range(HISTORIES // 2))
 def test_a_history_on_a_cluster_pays_only_for_new_arguments(number: int, store: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(store)
-    History(str(SEED + HISTORIES + number), is_on_cluster=True).check()
+    with contextlib.closing(Runner()) as runner:
+        History(str(SEED + HISTORIES + number), is_on_cluster=True, runner=runner).check()
 
 
 @pytest.mark.parametrize(
