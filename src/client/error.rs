@@ -15,6 +15,8 @@ use super::api;
 pub struct Error {
     pub(super) kind: ErrorKind,
     pub(crate) cause: Cause,
+    /// Whether a master has answered that its store fails temporarily.
+    pub(crate) is_store_outage: bool,
 }
 
 /// The kinds of errors.
@@ -80,8 +82,12 @@ impl Error {
         }
     }
 
+    pub(super) fn with_cause(kind: ErrorKind, cause: Cause) -> Self {
+        Self { kind, cause, is_store_outage: false }
+    }
+
     pub(super) fn new(kind: ErrorKind, text: impl ToString) -> Self {
-        Self { kind, cause: Cause::Text(text.to_string()) }
+        Self::with_cause(kind, Cause::Text(text.to_string()))
     }
 
     pub(super) fn settings(text: impl ToString) -> Self {
@@ -89,11 +95,11 @@ impl Error {
     }
 
     pub(crate) fn file(action: &'static str, path: impl Into<PathBuf>, source: io::Error) -> Self {
-        Self { kind: ErrorKind::Io, cause: Cause::File { action, path: path.into(), source } }
+        Self::with_cause(ErrorKind::Io, Cause::File { action, path: path.into(), source })
     }
 
     pub(super) fn late(limit: Duration) -> Self {
-        Self { kind: ErrorKind::Unknown, cause: Cause::Call(Outcome::Unknown(format!("no answer within {limit:?}"))) }
+        Self::with_cause(ErrorKind::Unknown, Cause::Call(Outcome::Unknown(format!("no answer within {limit:?}"))))
     }
 }
 
@@ -116,7 +122,7 @@ impl From<Status> for Error {
             Code::DataLoss => ErrorKind::Damaged,
             _ => ErrorKind::Unknown,
         };
-        Self { kind, cause: Cause::Call(outcome) }
+        Self { kind, cause: Cause::Call(outcome), is_store_outage: grpc_status::is_store_outage(&status) }
     }
 }
 

@@ -211,6 +211,6 @@ impl Error {
     /// The error for a job that has failed or was cancelled.
     pub(crate) fn of_job(ended: JobStatus) -> Self {
         let kind = if ended.state() == JobState::Cancelled { ErrorKind::JobCancelled } else { ErrorKind::JobFailed };
-        Self { kind, cause: Cause::Job(Box::new(ended)) }
+        Self::with_cause(kind, Cause::Job(Box::new(ended)))
     }
 }

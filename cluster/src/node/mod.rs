@@ -9,6 +9,7 @@ mod index;
 pub mod master;
 mod masters;
 mod objects;
+mod outage;
 mod paths;
 pub mod pods;
 pub mod point;
@@ -26,6 +27,7 @@ pub mod worker;
 pub use objects::with_retries;
 #[doc(hidden)]
 pub use objects::with_retries as patiently;
+pub use outage::through_outage;
 pub use spec::{codec, compression, options as options_of};
 
 /// Prefix of the lines in a task's log that are notes for the job's user. `submit` prints these lines.

@@ -11,6 +11,7 @@ use gristmill_proto::internal::v1::Leader;
 use gristmill_proto::prost::Message as _;
 use gristmill_raft::net::Error;
 use tokio::time::timeout;
+use tonic::metadata::MetadataValue;
 use tonic::{Code, ConnectError, Request, Response, Status};
 use tonic_types::StatusExt as _;
 
@@ -103,6 +104,21 @@ pub(crate) const UNAVAILABLE: &str = "UNAVAILABLE";
 /// Whether a master rejected the call temporarily, without changing anything. The call can be retried.
 pub fn is_postponed(status: &Status) -> bool {
     status.code() == Code::Aborted || status.get_details_error_info().is_some_and(|info| info.reason == UNAVAILABLE)
+}
+
+/// Key in the metadata of a status, if the master is well but its store is not.
+const STORE_OUTAGE: &str = "gristmill-store-outage";
+
+/// The status of a call for which the store has failed temporarily.
+pub(crate) fn store_outage(message: String) -> Status {
+    let mut status = Status::unavailable(message);
+    status.metadata_mut().insert(STORE_OUTAGE, MetadataValue::from_static("true"));
+    status
+}
+
+/// Whether the store has failed temporarily. The call may have been carried out.
+pub fn is_store_outage(status: &Status) -> bool {
+    status.metadata().contains_key(STORE_OUTAGE)
 }
 
 /// Whether a job was rejected because its output already exists.

@@ -6,15 +6,11 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-use gristmill_cluster::store::{Error, Kind};
-use tokio::time::{Instant, sleep};
+use gristmill_cluster::node::through_outage;
+use gristmill_cluster::store::Error;
+use gristmill_raft::tokio::TokioRuntime;
+use tokio::time::Instant;
 
-use super::read_ahead::{stopped, unless_stopped};
-
-/// Time limit for retrying, measured from the first attempt.
-const TIME_LIMIT: Duration = Duration::from_secs(3600);
-/// First and longest pause between attempts.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 /// Minimum interval between two outage notices, for the whole process.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -27,20 +23,11 @@ pub fn on_outage(report: fn(&str)) {
 
 /// Retries a call that fails temporarily, for up to an hour. `stop` interrupts the pause between attempts, but not a
 /// running call.
-pub(super) async fn retry_through_outage<T, F>(stop: &AtomicBool, mut call: impl FnMut() -> F) -> Result<T, Error>
+pub(super) async fn retry_through_outage<T, F>(stop: &AtomicBool, call: impl FnMut() -> F) -> Result<T, Error>
 where
     F: Future<Output = Result<T, Error>>,
 {
-    let begun = Instant::now();
-    let (mut pause, longest) = PAUSES;
-    loop {
-        match call().await {
-            Err(e) if e.kind == Kind::Retryable && begun.elapsed() < TIME_LIMIT => report_outage(&e),
-            done => return done,
-        }
-        unless_stopped(stop, sleep(pause)).await.ok_or_else(stopped)?;
-        pause = longest.min(pause * 2);
-    }
+    through_outage::<TokioRuntime, _, _>(stop, report_outage, call).await
 }
 
 fn report_outage(e: &Error) {
@@ -56,6 +43,8 @@ fn report_outage(e: &Error) {
 
 #[cfg(test)]
 mod tests {
+    use gristmill_cluster::store::Kind;
+
     use super::*;
 
     #[tokio::test(start_paused = true)]

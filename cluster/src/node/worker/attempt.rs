@@ -21,6 +21,7 @@ use super::inputs::Inputs;
 use super::journal::StoredJournal;
 use super::meter::{Meter, on_wire};
 use super::sharing::allowed_helpers;
+use super::waiter::Waiter;
 use super::{Inner, checkpoint, paths, shuffle};
 use crate::control::limits::{ERROR_BYTES, FETCHED_PPM};
 use crate::control::{commit, counters};
@@ -148,6 +149,7 @@ impl<E: Env> Inner<E> {
         let begun = clock::now::<E::Rt>();
         self.cluster.store(assignment.cluster, Relaxed);
         let spec = JobSpec::decode(assignment.spec.clone()).map_err(|e| failure(Cause::Worker, e))?;
+        self.apps.set_level(assignment.level);
         let app = self.apps.get(task.job, &spec, &assignment.principal, || self.attempts().has_job(task.job));
         let (job, mask) = self.unless_stopped(controls, app).await??;
         controls.log.set_mask(mask);
@@ -162,10 +164,11 @@ impl<E: Env> Inner<E> {
             folder => Some(Arc::new(StoredJournal::open(&self.env, folder, task).await?)),
         };
 
+        let waiter = Waiter::new(&self.env, controls);
         let mut checkpoint = None;
         if let Some(journal) = &journal {
-            journal.follow(self.env.clone());
-            checkpoint = checkpoint::of_task(&self.env, &spec.checkpoint, assignment);
+            journal.follow(waiter.clone());
+            checkpoint = checkpoint::of_task(&waiter, &spec.checkpoint, assignment);
         }
 
         let share = Share { held: assignment.share, total: spec.concurrency };
@@ -185,11 +188,15 @@ impl<E: Env> Inner<E> {
 
         let done = self.with_helpers(task.job, &shared_job, allowed_helpers(assignment, &spec), attempt).await;
         let stored = match &controls.journal {
-            Some(journal) => journal.store(&self.env).await,
+            Some(journal) => waiter.retry(|| journal.store(&self.env)).await,
             None => Ok(()),
         };
         let done = done?;
-        stored.map_err(store_failure)?;
+        stored.map_err(|e| match e.kind {
+            // This counts as an attempt, because the next one would pay for the calls again, and might wait as long.
+            store::Kind::Retryable => failure(Cause::App, format!("cannot write the checkpoint for an hour: {e}")),
+            _ => store_failure(e),
+        })?;
 
         // Fail if the counters exceed the limits of the cluster's feature level, because a leader of an earlier release
         // would truncate them.

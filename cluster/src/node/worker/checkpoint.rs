@@ -14,12 +14,12 @@ use gristmill_proto::internal::v1 as wire;
 use gristmill_raft::runtime::AsyncRuntime as _;
 
 use super::journal;
+use super::waiter::Waiter;
 use crate::node::env::Env;
-use crate::node::objects::with_retries;
 use crate::store::{self, Kind, Name, Store as _};
 
 struct StoredCheckpoint<E> {
-    env: E,
+    waiter: Waiter<E>,
     /// The folder that the user has named, with a slash at its end.
     root: String,
     journal_folder: String,
@@ -31,7 +31,7 @@ struct StoredCheckpoint<E> {
 /// Returns `None` unless the task belongs to a pass. The folder above would otherwise be one that the job's user may
 /// have no right to.
 pub(super) fn of_task<E: Env>(
-    env: &E,
+    waiter: &Waiter<E>,
     of_pass: &str,
     assignment: &wire::Assignment,
 ) -> Option<Arc<dyn CheckpointStore>> {
@@ -43,7 +43,7 @@ pub(super) fn of_task<E: Env>(
     let journal_folder = journal::folder_of(subfolder, assignment.task.as_ref()?);
     let (requests, received) = unbounded();
     drop(E::Rt::spawn(received.for_each_concurrent(None, std::convert::identity)));
-    Some(Arc::new(StoredCheckpoint { env: env.clone(), root: format!("{root}/"), journal_folder, requests }))
+    Some(Arc::new(StoredCheckpoint { waiter: waiter.clone(), root: format!("{root}/"), journal_folder, requests }))
 }
 
 impl<E: Env> StoredCheckpoint<E> {
@@ -53,11 +53,11 @@ impl<E: Env> StoredCheckpoint<E> {
         T: Send + 'static,
         F: Future<Output = Result<T, store::Error>> + Send,
     {
-        let env = self.env.clone();
+        let waiter = self.waiter.clone();
         let name = format!("{}{name}", self.root);
         let (answer, answered) = mpsc::sync_channel(1);
         let future = async move {
-            let result = with_retries::<E::Rt, _, _>(|| request(env.clone(), name.clone())).await;
+            let result = waiter.retry(|| request(waiter.env.clone(), name.clone())).await;
             drop(answer.send(result));
         };
 

@@ -4,7 +4,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
 use gristmill_engine::job::Journal;
@@ -15,6 +15,7 @@ use gristmill_raft::runtime::AsyncRuntime as _;
 
 use super::attempt::{scratch_failure, store_failure};
 use super::paths;
+use super::waiter::Waiter;
 use crate::control::history;
 use crate::node::env::Env;
 use crate::node::objects;
@@ -24,7 +25,7 @@ use crate::store;
 /// How long entries are collected before they are stored.
 const INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum size of the entries that are not stored yet, in bytes. They become one object, which a later attempt must
-/// read whole.
+/// read whole. A task that has more pauses until they are stored.
 const MAX_WAITING: usize = 256 << 20;
 
 /// The folder of a task's journal, below the checkpoint of its pass.
@@ -39,6 +40,8 @@ pub(super) struct StoredJournal {
     /// Name prefix of this attempt's objects.
     prefix: String,
     waiting: Mutex<Waiting>,
+    /// Notified when entries have been stored, or the store has been given up.
+    has_changed: Condvar,
     /// Held while an object is stored.
     storing: futures_util::lock::Mutex<()>,
 }
@@ -49,6 +52,8 @@ struct Waiting {
     entries: Vec<u8>,
     /// The last sequence number that was used in an object name.
     last_number: u32,
+    /// Whether the last try to store the entries has failed for good.
+    is_given_up: bool,
 }
 
 impl Journal for StoredJournal {
@@ -57,11 +62,15 @@ impl Journal for StoredJournal {
     }
 
     fn append(&self, entry: &[u8]) -> io::Result<()> {
-        let waiting = &mut lock(&self.waiting).entries;
-        if waiting.len() + entry.len() > MAX_WAITING {
+        let is_full = |waiting: &Waiting| waiting.entries.len() + entry.len() > MAX_WAITING;
+        let must_wait = |waiting: &mut Waiting| is_full(waiting) && !waiting.entries.is_empty() && !waiting.is_given_up;
+        let waited = self.has_changed.wait_while(lock(&self.waiting), must_wait);
+        let mut waiting = waited.unwrap_or_else(PoisonError::into_inner);
+
+        if is_full(&waiting) {
             return Err(io::Error::other(format!("more than {} MiB of results wait for the store", MAX_WAITING >> 20)));
         }
-        waiting.extend_from_slice(entry);
+        waiting.entries.extend_from_slice(entry);
         Ok(())
     }
 }
@@ -87,7 +96,7 @@ impl StoredJournal {
         let prefix = format!("{folder}{}-{term}-{counter}", env.wall_ms());
         let waiting = Mutex::default();
         let storing = futures_util::lock::Mutex::new(());
-        Ok(Self { earlier: env.scratch().place(&file), prefix, waiting, storing })
+        Ok(Self { earlier: env.scratch().place(&file), prefix, waiting, has_changed: Condvar::new(), storing })
     }
 
     /// Stores the new entries. If this fails, they stay queued for the next call.
@@ -96,30 +105,39 @@ impl StoredJournal {
         let (entries, number) = {
             let mut waiting = lock(&self.waiting);
             waiting.last_number += 1;
-            let entries = std::mem::take(&mut waiting.entries);
-            (Arc::new(entries), waiting.last_number)
+            (Arc::new(waiting.entries.clone()), waiting.last_number)
         };
         if entries.is_empty() {
             return Ok(());
         }
 
-        let stored = objects::put(env, &format!("{}-{number:06}", self.prefix), entries.clone()).await;
-        if stored.is_err() {
-            let waiting = &mut lock(&self.waiting).entries;
-            waiting.splice(..0, entries.iter().copied());
-        }
-        stored
+        objects::put(env, &format!("{}-{number:06}", self.prefix), entries.clone()).await?;
+        self.forget(entries.len());
+        Ok(())
+    }
+
+    /// Removes the first `len` bytes of the entries, which have been stored.
+    fn forget(&self, len: usize) {
+        let mut waiting = lock(&self.waiting);
+        waiting.entries = waiting.entries.split_off(len);
+        self.has_changed.notify_all();
+    }
+
+    fn set_given_up(&self, is_given_up: bool) {
+        lock(&self.waiting).is_given_up = is_given_up;
+        self.has_changed.notify_all();
     }
 
     /// Stores new entries at intervals, until the attempt drops its journal.
-    pub(super) fn follow<E: Env>(self: &Arc<Self>, env: E) {
+    pub(super) fn follow<E: Env>(self: &Arc<Self>, waiter: Waiter<E>) {
         let journal = Arc::downgrade(self);
         drop(E::Rt::spawn(async move {
             loop {
                 E::Rt::sleep(knob!(INTERVAL, 50, 1000)).await;
                 let Some(journal) = journal.upgrade() else { return };
-                // Ignore the error. If it persists, the final `store` call of the attempt reports it.
-                let _ = journal.store(&env).await;
+                // If the error persists, the final `store` call of the attempt reports it.
+                let stored = waiter.retry(|| journal.store(&waiter.env)).await;
+                journal.set_given_up(stored.is_err());
             }
         }));
     }
@@ -129,16 +147,36 @@ impl StoredJournal {
 mod tests {
     use super::*;
 
+    /// A journal that has room for one byte.
+    fn almost_full() -> StoredJournal {
+        let (earlier, prefix, has_changed, storing) = Default::default();
+        let waiting = Mutex::new(Waiting { entries: vec![0; MAX_WAITING - 1], ..Waiting::default() });
+        StoredJournal { earlier, prefix, waiting, has_changed, storing }
+    }
+
     #[test]
     fn results_that_wait_for_the_store_are_bounded() {
-        let (earlier, prefix, storing) = Default::default();
-        let journal = StoredJournal {
-            earlier,
-            prefix,
-            waiting: Mutex::new(Waiting { entries: vec![0; MAX_WAITING - 1], last_number: 0 }),
-            storing,
-        };
+        let journal = almost_full();
         journal.append(b"a").unwrap();
-        assert_eq!(journal.append(b"b").unwrap_err().to_string(), "more than 256 MiB of results wait for the store");
+
+        let error = std::thread::scope(|scope| {
+            let appending = scope.spawn(|| journal.append(b"b"));
+            journal.set_given_up(true);
+            appending.join().unwrap().unwrap_err()
+        });
+        assert_eq!(error.to_string(), "more than 256 MiB of results wait for the store");
+    }
+
+    #[test]
+    fn a_full_journal_waits_until_its_results_are_stored() {
+        let journal = almost_full();
+        journal.append(b"a").unwrap();
+
+        std::thread::scope(|scope| {
+            let appending = scope.spawn(|| journal.append(b"b"));
+            journal.forget(MAX_WAITING - 1);
+            appending.join().unwrap().unwrap();
+        });
+        assert_eq!(lock(&journal.waiting).entries, b"ab");
     }
 }

@@ -5,6 +5,7 @@
 //! fetches segments of finished maps, and serves the segments of this worker. `apps` creates the apps of jobs and
 //! fetches their files, and `inputs` fetches the input of maps. `sharing` lets free slots help slow attempts. `meter`
 //! observes the engine, and `journal` saves the results of slow calls to user functions in the job's `checkpoint`.
+//! `waiter` lets both outlast an outage of the store.
 
 mod apps;
 mod attempt;
@@ -16,6 +17,7 @@ mod meter;
 mod sharing;
 mod shuffle;
 mod tasklog;
+mod waiter;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};

@@ -31,6 +31,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::budget::Budgets;
 use super::guard::who;
 use super::services::api_status;
+use crate::net::grpc_status;
 use crate::net::listener::bounds;
 use crate::store::Shared;
 use crate::world::World;
@@ -74,7 +75,8 @@ pub(crate) fn status(e: Error) -> Status {
         Kind::AlreadyExists => Status::already_exists(e.text),
         Kind::Changed => Status::aborted(e.text),
         Kind::Denied => Status::failed_precondition(e.text),
-        Kind::Retryable | Kind::Scratch => Status::unavailable(e.text),
+        Kind::Retryable => grpc_status::store_outage(e.text),
+        Kind::Scratch => Status::unavailable(e.text),
         Kind::Corrupt => Status::data_loss(e.text),
     }
 }

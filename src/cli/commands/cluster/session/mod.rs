@@ -156,7 +156,7 @@ impl Connection {
             Request::Sizes(folder) => until_cancelled(async {
                 let below = format!("{folder}/");
                 let mut sizes = serde_json::Map::new();
-                for file in transfer::list(client, &below).await? {
+                for file in transfer::list(client, &below, observer).await? {
                     if let Some(name) = file.name.strip_prefix(&below) {
                         sizes.insert(name.to_string(), file.bytes.into());
                     }
@@ -164,10 +164,13 @@ impl Connection {
                 Ok(Value::Object(sizes))
             }),
             Request::Table(name) => until_cancelled(async { Ok(json!(super::table::state_of(client, name).await?)) }),
-            Request::Put(folder, files) => transfer_all(files.iter().map(|file| transfer::put(client, folder, file))),
+            Request::Put(folder, files) => {
+                transfer_all(files.iter().map(|file| transfer::put(client, folder, file, observer)))
+            }
             Request::Get(folder, names, local) => {
                 std::fs::create_dir_all(local).map_err(failed("create", local))?;
-                let download = |name: &String| transfer::get(client, format!("{folder}/{name}"), local.join(name));
+                let download =
+                    |name: &String| transfer::get(client, format!("{folder}/{name}"), local.join(name), observer);
                 transfer_all(names.iter().map(download))
             }
             Request::Remove(folders) => {
