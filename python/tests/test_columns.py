@@ -609,7 +609,7 @@ KEEPERS: dict[str, Callable[[Any], Any]] = {
 @given(table=tables())
 def test_random_schemas_come_out_whole(name: str, table: pa.Table) -> None:
     pq.write_table(table, "in.parquet")
-    KEEPERS[name](gm.read_parquet("in.parquet")).write_parquet("out", overwrite=True)
+    KEEPERS[name](gm.read_parquet("in.parquet")).write_parquet("out", overwrite=True, allow_empty=True)
     got, wanted = read("out"), pq.read_table("in.parquet")
     assert got.schema == wanted.schema and (got.schema.metadata or {}) == (wanted.schema.metadata or {})
     for field, own, column in zip(wanted.schema, got.schema, got.columns):

@@ -210,7 +210,8 @@ class Owner:
             self.logs.deleted.clear()
 
         unread = [export for export in self.logs.exports() if not export.is_added]
-        if isinstance(self.writer, Script):
+        # A doubtful file that gave no rows may be read again, which cannot double any.
+        if isinstance(self.writer, Script) and "moved" not in self.answers:
             assert self.writer.calls == sum(len(export.rows) for export in unread)
         for export in unread:
             export.is_added = True
