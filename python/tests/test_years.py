@@ -243,7 +243,7 @@ class Owner:
 
 @pytest.mark.parametrize("history", range(HISTORIES))
 @pytest.mark.parametrize("place", ["folder", pytest.param("bucket", marks=needs_minio), "cluster"])
-def test_two_tables_equal_a_recomputation(place: str, history: int, request: pytest.FixtureRequest, tmp_path: Path) -> None:
+def test_two_tables_equal_a_computation_from_scratch(place: str, history: int, request: pytest.FixtureRequest, tmp_path: Path) -> None:
     chance = chance_for((place, history))
     monkeypatch = request.getfixturevalue("monkeypatch")
     jobs_run_in = chance.choice(["local", "in_process", "in_process"])
