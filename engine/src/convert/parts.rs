@@ -281,7 +281,8 @@ impl Job for Parts {
         let row_inputs = inputs.iter().filter(|input| self.has_rows(&input.name()));
         let groups = self.groups(&Vec::from_iter(row_inputs.map(|input| input.len)));
         let gathered_bytes = if self.flags.gathers_parts { gather::MAX_BYTES } else { 0 };
-        let writers = (options.memory / (WRITER_BYTES + gathered_bytes)).clamp(1, context.exec.threads() as u64) as usize;
+        let writers =
+            (options.memory / (WRITER_BYTES + gathered_bytes)).clamp(1, context.exec.threads() as u64) as usize;
 
         // If several parts fail, report the error of the lowest-numbered part, even if another failed earlier. Parts
         // start in order, so the reported error does not depend on timing.

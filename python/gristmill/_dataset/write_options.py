@@ -236,6 +236,13 @@ def has_other_source(last: Node) -> bool:
     return False
 
 
+def can_trace_inputs(place: Place, last: Node) -> bool:
+    """Whether the job can tell a table which input has given which rows."""
+    if any(node.operation.is_shuffle for node in nodes_of(last)):
+        return False
+    return not place._cluster or place._cluster.has_level(tables.ORIGINS_LEVEL) is not False
+
+
 def check_overwrite(place: Place, last: Node, path: str) -> None:
     """Refuses to overwrite a nightly table with rows of files that the last job does not read.
 
