@@ -386,7 +386,7 @@ def test_no_call_stops_the_others_or_the_job(capsys: pytest.CaptureFixture[str])
         return n
 
     assert gm.from_list(range(16), parts=1).map(unruly, timeout=3, on_error="skip").collect() == list(range(16))
-    assert gm.from_list([1], parts=1).map(stubborn, timeout=0.1, on_error="skip").collect() == []
+    assert gm.from_list([1], parts=1).map(stubborn, timeout=0.1, on_error="skip", max_failures=1).collect() == []
     assert "repeats calls of stubborn" in capsys.readouterr().err
 
 
