@@ -10,16 +10,25 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use gristmill_engine::error::Advice;
 use gristmill_engine::knob;
-use gristmill_engine::output::commit::SUCCESS;
-use gristmill_engine::output::table::{self, Addition, Append, Commit, INTENTS, MAX_MANIFEST, Schema, Table};
+use gristmill_engine::mem::digest::Digest;
+use gristmill_engine::output::PartSummary;
+use gristmill_engine::output::commit::{BAD_RECORDS, SUCCESS};
+use gristmill_engine::output::table::{self, Addition, Append, Commit, INTENTS, MAX_MANIFEST, Original, Schema, Table};
 
 use super::obstacle::exists;
-use super::{Decision, MAX_CALLS, Obstacle, Operation, check, obstacle, run_in_order};
+use super::{Decision, MAX_CALLS, Obstacle, Operation, Source, check, home, obstacle, run_in_order};
 use crate::store::{Error, Kind, Meta, Name, Store, Version, content, list_all};
 
 /// Maximum number of retries after losing a race against another writer. After that, the call returns a retryable
 /// error, so that the caller backs off.
 const MAX_RACES: usize = 5;
+/// Maximum size of a part that a commit rewrites, in bytes. The part and its copy are held in memory.
+const MAX_REWRITTEN: u64 = 1 << 30;
+
+/// Rewrites one part, which keeps a thread busy.
+pub(crate) type Work = Box<dyn FnOnce() -> Rewritten + Send>;
+/// The content of a rewritten part, its summary and its digest.
+type Rewritten = Result<(Vec<u8>, PartSummary, Digest), String>;
 
 /// The error for an output that cannot be added to a table. Callers recognise it by [`Kind::Changed`].
 pub(crate) fn refused(why: impl Into<String>) -> Error {
@@ -122,6 +131,17 @@ pub async fn append<S: Store>(
     append: &Append,
     before: impl Fn(&Operation),
 ) -> Result<(), Error> {
+    append_with(store, decision, append, |work: Work| std::future::ready(Some(work())), before).await
+}
+
+/// Like [`append`], but lets `offload` run the work that would block other tasks. It returns `None` after a panic.
+pub(crate) async fn append_with<S: Store, F: Future<Output = Option<Rewritten>>>(
+    store: &S,
+    decision: &Decision,
+    append: &Append,
+    offload: impl Fn(Work) -> F,
+    before: impl Fn(&Operation),
+) -> Result<(), Error> {
     check(decision)?;
     let output = &decision.output;
     let job = decision.manifest.job.as_deref().unwrap_or_default();
@@ -135,7 +155,7 @@ pub async fn append<S: Store>(
         // `Table::garbage` requires.
         let listed = list_all(store, &output.join(INTENTS)?.below()).await?;
         let mut intents: Vec<Name> = listed.into_iter().map(|(name, _)| name).collect();
-        let Some((table, version)) = current(store, output).await? else {
+        let Some((mut table, version)) = current(store, output).await? else {
             // Create the table only if the output can be added to it.
             addition(store, decision, append).await?;
             let created = store.put(&output.join(SUCCESS)?, Arc::new(Table::empty())).await;
@@ -160,13 +180,21 @@ pub async fn append<S: Store>(
         }
 
         let addition = addition(store, decision, append).await?;
-        let commit = table.commit(&addition).map_err(refused)?;
-        check_earlier_parts(store, output, &commit).await?;
+        check_parts(store, output, &mut table, &addition).await?;
+        let mut commit = table.commit(&addition).map_err(refused)?;
+        let copies = match stage_rewrites(store, decision, &mut commit, &offload).await {
+            // Another job may have removed the original.
+            Err(e) if e.kind == Kind::NotFound => {
+                failed = Some((table, e));
+                continue;
+            }
+            copies => copies?,
+        };
 
         let (intent_name, intent_bytes) = commit.intent;
         let intent = output.join(&intent_name)?;
         let mut operations = vec![Operation::Put(intent.clone(), intent_bytes.into())];
-        for (_, bad_records) in &decision.files {
+        for (_, bad_records) in decision.files.iter().filter(|(name, _)| name == BAD_RECORDS) {
             let target = output.join(&table::bad_records_of(job))?;
             operations.push(Operation::Put(target, bad_records.clone()));
         }
@@ -176,6 +204,7 @@ pub async fn append<S: Store>(
             operations.push(Operation::Copy(source, output.join(name)?));
         }
 
+        operations.extend(copies);
         if let Some((name, bytes)) = commit.empty_part {
             operations.push(Operation::Put(output.join(&name)?, bytes.into()));
         }
@@ -195,16 +224,89 @@ pub async fn append<S: Store>(
     Err(Error::new(Kind::Retryable, format!("other jobs keep adding to {output}")))
 }
 
-/// Checks that the table's parts lose nothing in the types that a commit gives it.
-async fn check_earlier_parts<S: Store>(store: &S, output: &Name, commit: &Commit) -> Result<(), Error> {
+/// Tells the table the schemas of the parts that it asks about.
+async fn check_parts<S: Store>(
+    store: &S,
+    output: &Name,
+    table: &mut Table,
+    addition: &Addition<'_>,
+) -> Result<(), Error> {
     let schema = async |part: &String| schema_of(store, &output.join(part)?, part).await;
-    for batch in commit.unchecked.chunks(knob!(MAX_CALLS, 1, 2)) {
+    for batch in table.unchecked_parts(addition).chunks(knob!(MAX_CALLS, 1, 2)) {
         let calls: Vec<_> = batch.iter().map(&schema).collect();
-        for answer in join_all(calls).await {
+        for (part, answer) in batch.iter().zip(join_all(calls).await) {
             match answer {
                 Err(e) if e.kind == Kind::NotFound => {}
-                answer => commit.check(&answer?).map_err(refused)?,
+                answer => table.check_part(part.clone(), &answer?),
             }
+        }
+    }
+    Ok(())
+}
+
+/// Writes the files that a commit rewrites into the job's own folder. Returns the operations that copy them into the
+/// table.
+async fn stage_rewrites<S: Store, F: Future<Output = Option<Rewritten>>>(
+    store: &S,
+    decision: &Decision,
+    commit: &mut Commit,
+    offload: &impl Fn(Work) -> F,
+) -> Result<Vec<Operation>, Error> {
+    let folder = home(&decision.cluster, &decision.job)?.join("rewritten")?;
+    let mut summaries = Vec::new();
+    let mut copies = Vec::new();
+    for rewrite in &commit.rewrites {
+        let original = match &rewrite.original {
+            Original::InTable(name) => decision.output.join(name)?,
+            Original::OfJob(index) => decision.parts[*index].key.clone(),
+        };
+        let unreadable = |e: Error| Error::new(e.kind, rewrite.refusal(&e));
+        if store.head(&original).await.map_err(unreadable)?.len > MAX_REWRITTEN {
+            let cause = format!("it has more than {} MiB; {}", MAX_REWRITTEN >> 20, Advice::Rebuild);
+            return Err(refused(rewrite.refusal(&cause)));
+        }
+
+        let bytes = content(store, &original).await.map_err(unreadable)?;
+        let owned = rewrite.clone();
+        let work: Work = Box::new(move || {
+            let (bytes, summary) = owned.of_bytes(bytes)?;
+            let digest = Digest::of(&bytes);
+            Ok((bytes, summary, digest))
+        });
+        let done = offload(work).await.unwrap_or_else(|| Err(rewrite.refusal(&"the master has panicked")));
+        let (bytes, summary, digest) = done.map_err(refused)?;
+
+        let source = Source { key: folder.join(&rewrite.name)?, len: bytes.len() as u64, digest };
+        run_in_order(store, &[Operation::Put(source.key.clone(), bytes.into())], |_| {}).await?;
+        copies.push(Operation::Copy(source, decision.output.join(&rewrite.name)?));
+        summaries.push(summary);
+    }
+
+    // A late caller has staged these files after the job's end, and must not copy them.
+    if !copies.is_empty()
+        && let Some(first) = decision.parts.first()
+    {
+        store.head(&first.key).await?;
+    }
+
+    commit.complete(&summaries).map_err(refused)?;
+    Ok(copies)
+}
+
+/// Passes the job's origins and its bad records to `addition`.
+async fn add_origins<S: Store>(store: &S, decision: &Decision, addition: &mut Addition<'_>) -> Result<(), Error> {
+    for (name, file) in &decision.files {
+        if table::is_origins(name) {
+            addition.add_origins(file.0.bytes());
+        } else {
+            addition.set_bad_list(file.0.bytes());
+        }
+    }
+
+    for batch in decision.copies.chunks(knob!(MAX_CALLS, 1, 2)) {
+        let calls: Vec<_> = batch.iter().map(|(_, source)| content(store, &source.key)).collect();
+        for origins in join_all(calls).await {
+            addition.add_origins(&origins?);
         }
     }
     Ok(())
@@ -230,7 +332,8 @@ async fn addition<'d, S: Store>(store: &S, decision: &'d Decision, append: &'d A
     let files = decision.files.iter().map(|(name, _)| name);
     let copies = decision.copies.iter().map(|(name, _)| name);
     let other_files = files.chain(copies).map(String::as_str);
-    let addition = Addition::from_output(append, job, manifest, schema, other_files).map_err(refused)?;
+    let mut addition = Addition::from_output(append, job, manifest, schema, other_files).map_err(refused)?;
+    add_origins(store, decision, &mut addition).await?;
 
     let replaced = addition.replaced_partitions();
     let check_partition = async |partition: &str| {

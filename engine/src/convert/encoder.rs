@@ -27,7 +27,8 @@ pub struct Encoder {
     files_left: usize,
     /// The first empty batch. If the task has no rows at all, this batch is stored so that its columns are known.
     empty: Option<Batch>,
-    has_rows: bool,
+    /// Number of rows so far.
+    written: u64,
     /// The batches that have only metadata.
     metadata: Vec<Batch>,
     buffer: Vec<u8>,
@@ -50,7 +51,7 @@ impl Encoder {
             columns: Columns::default(),
             files_left,
             empty: None,
-            has_rows: false,
+            written: 0,
             metadata: Vec::new(),
             buffer: Vec::new(),
         }
@@ -60,6 +61,11 @@ impl Encoder {
     /// which merges the columns of all rows.
     pub fn shows_missing_fields(&self) -> bool {
         self.format != OutputFormat::Parquet
+    }
+
+    /// Number of rows that it has taken.
+    pub fn written(&self) -> u64 {
+        self.written
     }
 
     /// Whether the task still writes Parquet files, instead of storing its rows and batches.
@@ -77,7 +83,7 @@ impl Encoder {
             return Ok(());
         }
 
-        self.has_rows = true;
+        self.written += rows.len() as u64;
         if self.may_encode()
             && let Some(batch) = Batch::of_rows(rows)
         {
@@ -100,8 +106,11 @@ impl Encoder {
             return Ok(false);
         }
 
-        self.has_rows = true;
-        self.encode(batch, out)
+        let is_encoded = self.encode(batch, out)?;
+        if is_encoded {
+            self.written += batch.len() as u64;
+        }
+        Ok(is_encoded)
     }
 
     /// Encodes a batch, and appends the resulting records to `out`.
@@ -118,7 +127,7 @@ impl Encoder {
             return Ok(());
         }
 
-        self.has_rows = true;
+        self.written += batch.len() as u64;
         let is_encoded = self.encode(batch, out)?;
         if is_encoded {
             return Ok(());
@@ -144,7 +153,7 @@ impl Encoder {
         let empty = self.empty.take();
         self.close(out)?;
 
-        let needs_columns = !self.has_rows && self.format != OutputFormat::Jsonl;
+        let needs_columns = self.written == 0 && self.format != OutputFormat::Jsonl;
         if needs_columns && let Some(empty) = empty {
             empty.store(&mut self.buffer, out)?;
         }

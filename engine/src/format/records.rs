@@ -148,6 +148,12 @@ pub fn first(bytes: &[u8]) -> &[u8] {
     memchr::memchr(END, bytes).map_or(bytes, |end| &bytes[..=end])
 }
 
+/// The last record of `bytes`, with its terminator.
+pub(crate) fn last(bytes: &[u8]) -> &[u8] {
+    let before_terminator = &bytes[..bytes.len().saturating_sub(1)];
+    memchr::memrchr(END, before_terminator).map_or(bytes, |end| &bytes[end + 1..])
+}
+
 /// Calls `f` with each record of `bytes`. Returns `None` if the bytes are damaged or truncated, or if `f` returns
 /// `None`.
 #[inline(always)]

@@ -4,6 +4,9 @@ use serde::{Deserialize, Serialize};
 
 use super::MAX_SOURCES;
 
+/// The extra field of [`Pass::tracing_flag`].
+const TRACES: &str = "traces_inputs";
+
 /// One run of map and reduce, which performs all or part of a step. Workers receive it as JSON in the `--pass` flag.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pass {
@@ -82,6 +85,24 @@ impl Pass {
             return None;
         }
         Some(if self.source == 0 { 1 } else { 0 })
+    }
+
+    /// Whether the pass is the job's only one, apart from a conversion.
+    pub fn is_only(&self) -> bool {
+        self.step == 0 && self.reads.is_empty() && self.writes == Writes::Output
+    }
+
+    /// Like [`Pass::flag`], with a field that asks a worker to trace the inputs. Apps and earlier releases ignore it.
+    pub fn tracing_flag(&self) -> String {
+        let mut json = serde_json::json!(self);
+        json[TRACES] = true.into();
+        format!("--pass={json}")
+    }
+
+    /// Whether an app's flag has come from [`Pass::tracing_flag`].
+    pub fn is_tracing_flag(flag: &str) -> bool {
+        let Some(json) = flag.strip_prefix("--pass=") else { return false };
+        serde_json::from_str::<serde_json::Value>(json).is_ok_and(|pass| pass[TRACES] == true)
     }
 
     /// The flag that makes an app build the job of this pass.

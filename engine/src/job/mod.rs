@@ -62,6 +62,22 @@ pub struct Steps {
     pub flags: Vec<String>,
 }
 
+impl Steps {
+    /// These steps, with [`Job::trace_inputs`] called on a pass that maps the input straight to the output.
+    #[must_use]
+    pub fn tracing_inputs(self) -> Self {
+        let job_of = self.job;
+        let job: PassJob = Box::new(move |pass: &Pass| {
+            let mut job = job_of(pass)?;
+            if pass.is_only() {
+                job.trace_inputs();
+            }
+            Ok(job)
+        });
+        Self { graph: self.graph, job, flags: self.flags }
+    }
+}
+
 /// A job over an app of any type.
 pub trait Job: Send + Sync {
     /// Describes what [`Job::run`] would do with these inputs.
@@ -128,7 +144,11 @@ pub trait Job: Send + Sync {
     /// Makes [`Job::run`] and [`Job::steps`] keep the columns of an existing table, to which the output is appended.
     fn keep_schema(&mut self, _: &crate::output::table::Schema) {}
 
-    /// What the job does to its table, if it merges parts or drops partitions instead of adding rows.
+    /// Asks the job to report which input has given which rows, for a table that records its inputs. A job that cannot
+    /// tell reports nothing.
+    fn trace_inputs(&mut self) {}
+
+    /// What the job does to its table, if it merges parts or drops rows instead of adding rows.
     fn care(&self) -> Option<crate::output::table::Care> {
         None
     }

@@ -236,8 +236,6 @@ impl OutputFormat {
 pub(crate) struct Widened {
     /// Its name, after the names of the structs that it lies in, with dots between them.
     pub(crate) path: String,
-    /// Whether 64-bit integers have become floats, which hold only those of up to 53 bits.
-    pub(crate) may_round: bool,
 }
 
 /// Fills a buffer with the bytes of a file from an offset on.

@@ -208,6 +208,16 @@ impl<'w> Work<'w> {
         self.session.set_memory(bytes);
     }
 
+    /// See [`Session::trace_inputs`].
+    pub(crate) fn trace_inputs(&mut self) {
+        self.session.trace_inputs();
+    }
+
+    /// See [`Session::file_ends`].
+    pub(crate) fn file_ends(&mut self) -> Vec<super::FileEnd> {
+        self.session.file_ends()
+    }
+
     /// See [`Session::next_input`].
     pub(crate) fn next_input(&mut self, name: &str, format: Format) {
         self.session.next_input(name, format);

@@ -13,6 +13,7 @@ use crate::error::{Error, excerpt};
 use crate::output::PartSummary;
 use crate::output::commit::part_name;
 use crate::output::side_files::SideFiles;
+use crate::output::table::Ranges;
 use crate::scratch::ReadAt as _;
 use crate::scratch::{self, Scratch, Temporary};
 
@@ -42,6 +43,8 @@ struct Values {
     spilled: Vec<Range<u64>>,
     held: Vec<u8>,
     records: u64,
+    /// How many of their bytes have come from each group of inputs.
+    groups: Ranges,
 }
 
 impl<'k> ByKey<'k> {
@@ -50,8 +53,8 @@ impl<'k> ByKey<'k> {
         Self { separator, scratch, keys: BTreeMap::new(), held_bytes: 0, max_held_bytes: memory, spilled: None }
     }
 
-    /// Adds whole lines.
-    pub(super) fn push(&mut self, lines: &[u8]) -> Result<(), Error> {
+    /// Adds whole lines, which have come from this group of inputs.
+    pub(super) fn push(&mut self, lines: &[u8], group: u64) -> Result<(), Error> {
         for line in lines.split_inclusive(|byte| *byte == b'\n') {
             let line = line.strip_suffix(b"\n").unwrap_or(line);
             let (key, value) = match find(line, self.separator) {
@@ -67,6 +70,7 @@ impl<'k> ByKey<'k> {
             values.held.extend_from_slice(value);
             values.held.push(b'\n');
             values.records += 1;
+            values.groups.push(group, value.len() as u64 + 1);
             self.held_bytes += value.len() as u64 + 1;
         }
 
@@ -112,9 +116,8 @@ impl<'k> ByKey<'k> {
 
     /// Writes each key's lines to a file in that key's folder. All of these files are named after `part`.
     pub(super) fn write(&self, part: u32, compress: Option<Compression>, files: &dyn SideFiles) -> Result<(), Error> {
-        let part = part_name(part as usize, compress);
         for (key, values) in &self.keys {
-            files.add(&format!("{}/{part}", folder_of(key)), &mut |file| {
+            files.add(&file_of(key, part, compress), &mut |file| {
                 let Some(kind) = compress else { return self.copy(values, file).map(Some) };
                 let mut encoder = Encoder::new(kind, file)?;
                 let summary = self.copy(values, &mut encoder)?;
@@ -123,6 +126,11 @@ impl<'k> ByKey<'k> {
             })?;
         }
         Ok(())
+    }
+
+    /// The ranges of each file that [`ByKey::write`] writes, by its name.
+    pub(super) fn ranges(&self, part: u32, compress: Option<Compression>) -> BTreeMap<String, Ranges> {
+        self.keys.iter().map(|(key, values)| (file_of(key, part, compress), values.groups.clone())).collect()
     }
 
     fn copy(&self, values: &Values, out: &mut dyn Write) -> io::Result<PartSummary> {
@@ -147,6 +155,10 @@ impl<'k> ByKey<'k> {
         write(&values.held)?;
         Ok(summary)
     }
+}
+
+fn file_of(key: &[u8], part: u32, compress: Option<Compression>) -> String {
+    format!("{}/{}", folder_of(key), part_name(part as usize, compress))
 }
 
 /// The path of a key's folder. Different keys get different paths. Every path stays inside the output, is valid in
@@ -222,7 +234,7 @@ mod tests {
         let want = |key: u32| (0..3000).filter(|n| n % 3 == key).map(|n| format!("{n}::x\n")).collect::<String>();
         for memory in [0, 1000, u64::MAX] {
             let mut by_key = ByKey::new(b"::", &*scratch, memory);
-            (0..3000).for_each(|n| by_key.push(format!("k{}::{n}::x\n", n % 3).as_bytes()).unwrap());
+            (0..3000).for_each(|n| by_key.push(format!("k{}::{n}::x\n", n % 3).as_bytes(), 0).unwrap());
             let ((), files) = OnScratch::during(&scratch, "task", |files| by_key.write(7, None, files)).unwrap();
             assert_eq!(files.len(), 3);
             for (key, side) in (0..).zip(files) {
@@ -238,7 +250,7 @@ mod tests {
     #[test]
     fn too_many_keys_and_long_keys_are_refused() {
         let scratch = Memory::default();
-        let refused = |lines: String| ByKey::new(b"\t", &scratch, 1 << 20).push(lines.as_bytes()).unwrap_err();
+        let refused = |lines: String| ByKey::new(b"\t", &scratch, 1 << 20).push(lines.as_bytes(), 0).unwrap_err();
         let many = refused((0..=MAX_KEYS).map(|n| format!("{n}\n")).collect()).to_string();
         assert!(many.contains("at most 10000 different keys"), "{many}");
         assert!(refused("k".repeat(256)).to_string().contains("longer than 255 bytes"));

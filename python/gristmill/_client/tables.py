@@ -16,6 +16,8 @@ from gristmill._client.session import LOCK, current_folder, session_for
 CARE_APP = "_table"
 # The cluster feature level that checks `--since-version`. Matches cluster/src/control/limits.rs.
 CARE_LEVEL = 9
+# The level from which jobs report the origins of their rows: `ACCIDENTS_LEVEL` in that file.
+ORIGINS_LEVEL = 11
 # The end of a path that selects some of a table's files: a partition, a glob or a part.
 SELECTION = re.compile(r"=|[*?\[{]|^part-")
 # More sources than this in a bucket or a store are taken for plain files, and not looked up.

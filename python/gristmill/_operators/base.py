@@ -128,6 +128,11 @@ class Operator(Writer):
     def end_input_frame(self, length: int) -> None:
         self.out.end_input_frame(length)
 
+    def end_files(self, count: int) -> None:
+        # An operator with a `flush` of its own may still hold records of these files.
+        if type(self).flush is Operator.flush:
+            self.out.end_files(count)
+
     def flush(self) -> None:
         self.out.flush()
 

@@ -40,6 +40,9 @@ class Copying(Writer):
     def end_input_frame(self, length: int) -> None:
         self.out.end_input_frame(length)
 
+    def end_files(self, count: int) -> None:
+        self.out.end_files(count)
+
     def flush(self) -> None:
         self.out.flush()
 

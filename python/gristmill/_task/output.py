@@ -89,6 +89,10 @@ class Output(Writer):
         self.flush()
         self.streams.write(Up.BATCH, stream)
 
+    def end_files(self, count: int) -> None:
+        self.flush()
+        self.streams.write(Up.FILE_END, count.to_bytes(4, "little"))
+
 
 class Lines(Output):
     """Writes each pair as a line: key, tab, value.

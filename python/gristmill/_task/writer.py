@@ -58,6 +58,13 @@ class Writer:
         buffers such objects must serialise them.
         """
 
+    def end_files(self, count: int) -> None:
+        """Marks the end of the task's first `count` input files, for a table that records them.
+
+        A link passes the mark on behind all results of these files. If it drops the mark, the table
+        cannot tell the rows before it from those after it.
+        """
+
     def flush(self) -> None:
         """Sends all buffered output.
 

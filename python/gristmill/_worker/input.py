@@ -187,6 +187,9 @@ class Input:
 
     def next_file(self, payload: bytes) -> None:
         file = json.loads(payload)
+        if "earlier_files" in file:
+            self.chain.end_files(file["earlier_files"])
+
         self.task.scope.file = file["name"]
         self.position.parsed_format = file["parsed"]
         self.position.has_files = True

@@ -1,10 +1,10 @@
-//! `table`: shows a table, compacts it, or drops some of its partitions. The last two are jobs of the app
+//! `table`: shows a table, compacts it, or drops partitions or inputs. The last two are jobs of the app
 //! [`CARE_APP`], which run where the table is: on this machine, or on the cluster that `--at` or `--context` names.
 
 use std::ffi::OsString;
 use std::path::Path;
 
-use clap::{Arg, ArgMatches, Command, ValueHint};
+use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint};
 use gristmill_engine::output::table::{self, State, Table};
 use gristmill_engine::registry::{CARE_APP, Entry};
 use gristmill_engine::row;
@@ -34,11 +34,13 @@ pub(crate) fn command(program: &str) -> Command {
         .arg(size.value_parser(clap::value_parser!(Size)).help("Merge parts into files of about this size"))
         .after_help(format!("Example:\n  {program} table compact sales"));
 
-    let partitions = Arg::new("partition").value_name("PARTITION").required(true).num_args(1..);
+    let partitions = Arg::new("partition").value_name("PARTITION").required_unless_present("input").num_args(1..);
+    let input = Arg::new("input").long("input").value_name("FILE").action(ArgAction::Append);
     let drop = Command::new("drop")
-        .about("Delete partitions; the table still knows the files that their rows came from")
+        .about("Delete partitions, or the rows of input files; the table does not add these files again")
         .arg(folder)
         .arg(partitions.help("Folders in the table, such as day=1, with everything below them"))
+        .arg(input.conflicts_with("partition").help("Delete the rows of this file instead; may be given several times"))
         .after_help(format!("Example:\n  {program} table drop sales day=1 day=2"));
 
     let table = Command::new("table")
@@ -61,7 +63,9 @@ pub(crate) fn table(program: &str, matches: &ArgMatches) -> Result<(), Failure> 
         "show" => return stdout::print(shown(&place.state()?, matches)),
         "compact" => matches.get_one::<Size>("size").iter().map(|size| format!("--max-file-size={}", size.0)).collect(),
         _ => {
-            matches.get_many::<String>("partition").into_iter().flatten().map(|name| format!("--drop={name}")).collect()
+            let values = |id: &str| matches.get_many::<String>(id).into_iter().flatten();
+            let inputs = values("input").map(|name| format!("--drop-input={name}"));
+            values("partition").map(|name| format!("--drop={name}")).chain(inputs).collect()
         }
     };
 

@@ -151,3 +151,21 @@ fn a_reader_sees_one_version_of_a_table_whichever_download_of_its_manifest_meets
         }
     }
 }
+
+#[test]
+fn an_input_of_a_table_in_a_bucket_is_corrected_without_the_others() {
+    let emulator = Emulator::google();
+    let folder = Folder::new();
+    let table = format!("{}/table", emulator.url("corrected"));
+    let night = format!("run streaming -input in -mapper cat -reducer NONE -output {table} --append --only-new -q");
+    let deleted = folder.file("in/a", "rye\n");
+    folder.file("in/b", "otas\n");
+    out(&folder, emulator, &night);
+    out(&folder, emulator, &format!("table compact {table}"));
+
+    std::fs::remove_file(deleted).unwrap();
+    folder.file("in/b", "oats\nspelt\n");
+    out(&folder, emulator, &format!("{night} --changed redo"));
+    let rows = out(&folder, emulator, &format!("cat {table}"));
+    assert_eq!(Vec::from_iter(rows.split_whitespace()), ["rye", "oats", "spelt"]);
+}

@@ -16,12 +16,14 @@ use sha2::{Digest as _, Sha256};
 use super::attempt::{failure, panicked, scratch_failure, store_failure};
 use super::paths;
 use crate::control::commit;
+use crate::control::limits::{ACCIDENTS_LEVEL, LEVEL};
 use crate::node::env::Env;
 use crate::node::secrets::Mask;
 use crate::node::{objects, spool};
 use crate::store::{Error, Kind};
 use gristmill_engine::job::Job;
 use gristmill_engine::registry;
+use gristmill_engine::steps::Pass;
 use gristmill_engine::sync::lock;
 
 /// Total size of cached app files above which unused files are deleted, in bytes.
@@ -36,6 +38,8 @@ pub(super) struct AppCache<E: Env> {
     files: Arc<Mutex<Files>>,
     /// Held while an app file is fetched, so that attempts that need the same file fetch it once.
     fetching: futures_util::lock::Mutex<()>,
+    /// The cluster's feature level, as of the latest assignment.
+    level: Mutex<u32>,
 }
 
 /// Apps by job number, with the files that they need.
@@ -125,7 +129,12 @@ impl Drop for FilesInUse {
 
 impl<E: Env> AppCache<E> {
     pub(super) fn new(env: E) -> Self {
-        Self { env, apps: Mutex::default(), files: Arc::default(), fetching: futures_util::lock::Mutex::default() }
+        let fetching = futures_util::lock::Mutex::default();
+        Self { env, apps: Mutex::default(), files: Arc::default(), fetching, level: Mutex::new(LEVEL) }
+    }
+
+    pub(super) fn set_level(&self, level: u32) {
+        *lock(&self.level) = level;
     }
 
     /// The app of a job. The first call creates it, and caches it if `is_current` still returns `true` afterwards.
@@ -153,6 +162,10 @@ impl<E: Env> AppCache<E> {
             copies.insert(file.path.clone(), self.file(&file.path, digest).await?);
         }
 
+        // A master of an earlier release would refuse an output with origins.
+        let is_tracing_pass = app.arguments.first().is_some_and(|flag| Pass::is_tracing_flag(flag));
+        let traces_inputs = *lock(&self.level) >= ACCIDENTS_LEVEL && (is_tracing_pass || !spec.only_new.is_empty());
+
         let env = self.env.clone();
         if let Some(flag) = env.apps().user_flag(&app.name, user) {
             app.arguments.insert(0, flag);
@@ -161,7 +174,11 @@ impl<E: Env> AppCache<E> {
             let (flags, mask) = env.apps().secret_flags(&secrets)?;
             app.arguments.splice(..0, flags);
             let job = env.apps().job(&app.name, &app.arguments, registry::Files::Copies(&copies));
-            job.map(|job| (job.into(), mask.clone())).map_err(|e| mask.cut_text(&e))
+            let mut job = job.map_err(|e| mask.cut_text(&e))?;
+            if traces_inputs {
+                job.trace_inputs();
+            }
+            Ok::<App, String>((job.into(), mask))
         });
 
         let created: App = creating.await.ok_or_else(panicked)?.map_err(|e| failure(Cause::App, e))?;

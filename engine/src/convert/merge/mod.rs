@@ -1,13 +1,11 @@
 //! The job that takes [`Care`] of a table. Its caller chooses the parts to merge, and commits the result. This job puts
-//! them into groups, and `files` writes each group as one part. A job that drops partitions gets no inputs.
+//! them into groups, and `files` writes each group as one part. A job that drops rows gets no inputs.
 
 mod files;
 
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex};
-
-use percent_encoding::percent_decode_str;
 
 use super::table::{Stored, add_columns};
 use crate::error::Error;
@@ -33,7 +31,7 @@ use files::{Group, Part};
 /// Memory budget for merging one group, in bytes.
 const GROUP_MEMORY: u64 = 160 << 20;
 
-/// Merge the small parts of a table, or drop some of its partitions
+/// Merge the small parts of a table, or drop some of its partitions or inputs
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct CareFlags {
     /// The table, as it is named in the job's input
@@ -45,6 +43,9 @@ pub(crate) struct CareFlags {
     /// Drop this partition instead
     #[arg(long, value_name = "FOLDER")]
     drop: Vec<String>,
+    /// Drop the rows of this input instead
+    #[arg(long, value_name = "FILE", conflicts_with = "drop")]
+    drop_input: Vec<String>,
 }
 
 pub(crate) struct CareJob {
@@ -108,19 +109,10 @@ impl CareJob {
 
         let group = Group { parts, name: &name, output, context };
         match OutputFormat::of_part(path) {
-            Some(OutputFormat::Parquet) => {
-                let [_, stored_columns] = columns.split(&partition_columns(folder));
-                group.write_parquet(&stored_columns)
-            }
-            format => group.write_text(format == Some(OutputFormat::Csv)),
+            Some(OutputFormat::Parquet) => group.write_parquet(columns),
+            _ => group.write_text(),
         }
     }
-}
-
-/// The columns that a partition's folders are named after.
-fn partition_columns(folder: &str) -> Vec<String> {
-    let names = folder.split('/').filter_map(|name| name.split_once('='));
-    names.map(|(column, _)| percent_decode_str(column).decode_utf8_lossy().into_owned()).collect()
 }
 
 impl Job for CareJob {
@@ -184,6 +176,9 @@ impl Job for CareJob {
     }
 
     fn care(&self) -> Option<Care> {
+        if !self.flags.drop_input.is_empty() {
+            return Some(Care::DropInputs(self.flags.drop_input.clone()));
+        }
         if self.flags.drop.is_empty() {
             return Some(Care::Compact(self.flags.max_file_size.0));
         }

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::ledger::{Ledger, stamp};
+use super::select::Content;
 use super::{Action, Schema, Table};
 use crate::mem::digest::Digest;
 
@@ -14,7 +15,7 @@ use crate::mem::digest::Digest;
 pub enum Changed {
     /// Keep the rows that the table has
     Accept,
-    /// Replace its rows, by reading it again with the files that were added together with it
+    /// Replace its rows, by reading it again
     Redo,
 }
 
@@ -41,20 +42,30 @@ pub struct Choices {
     pub moved: Option<bool>,
     /// What to do about rows of dropped partitions.
     pub dropped: Option<Dropped>,
+    /// Whether the table has the rows of the new files, if it has rows whose inputs were not recorded.
+    pub already_added: Option<bool>,
+    /// Whether a rebuild may lose the rows of inputs that are gone.
+    pub drops_deleted: bool,
+    /// Whether the job fails if it adds to a partition that has rows, because it has computed each partition as a whole.
+    pub needs_new_partitions: bool,
+    /// Whether a changed input may lose all of its rows.
+    pub allows_empty: bool,
     /// The version of the table that the job's rows stem from, if that is older than the job.
     pub since: Option<u64>,
     /// When the job began, in milliseconds since 1970.
     pub time_ms: u64,
 }
 
-/// The parts that a commit removes, besides those of the partitions that it replaces.
+/// The rows that a commit removes, besides those of the partitions that it replaces.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Removal {
     #[default]
     Nothing,
     Everything,
-    /// The parts of these batches, which the job redoes.
+    /// The rows of these batches, which the job redoes.
     Batches(BTreeSet<u64>),
+    /// The rows of these batches, whose inputs stay recorded.
+    Inputs(BTreeSet<u64>),
     /// These parts, which the job merges.
     Merged(BTreeSet<String>),
     /// The parts in and below these folders.
@@ -66,6 +77,8 @@ pub(super) enum Removal {
 #[serde(default)]
 pub struct Append {
     pub(super) replaces_partitions: bool,
+    pub(super) needs_new_partitions: bool,
+    pub(super) allows_empty: bool,
     pub(super) removal: Removal,
     pub(super) dropped: Option<Dropped>,
     pub(super) time_ms: u64,
@@ -74,15 +87,22 @@ pub struct Append {
     pub(super) table_id: String,
     pub(super) version: u64,
     schema: Schema,
+    /// Whether the job rebuilds a table that had rows then.
+    replaces_rows: bool,
 
     /// The stamp of each file that the job reads, if the commit records them.
     pub(super) inputs: Option<BTreeMap<String, String>>,
     pub(super) digests: BTreeMap<String, Digest>,
+    pub(super) contents: BTreeMap<String, Content>,
     /// The ids of the tables that these files belong to, by their folders.
     pub(super) upstreams: BTreeMap<String, String>,
-    /// The batches whose inputs a job that replaces partitions reads again.
+    /// The recorded name of each file that the job lists under another name.
+    pub(super) recorded_names: BTreeMap<String, String>,
+    /// The batch of each recorded file that the job reads again.
+    pub(super) earlier: BTreeMap<String, u64>,
+    /// The batches whose inputs a job that replaces partitions reads again, or finds merged into others.
     pub(super) reread: BTreeSet<u64>,
-    /// Those of them that it reads in full, and that have a changed input, whose name is the value.
+    /// The batches that the job reads in full, and that have a changed input, whose name is the value.
     pub(super) corrected: BTreeMap<u64, String>,
     /// The table's own folder, if it is on this machine.
     pub(super) home: String,
@@ -101,6 +121,8 @@ impl Append {
     pub fn begin(table: Option<&Table>, choices: &Choices) -> Self {
         let mut append = Self {
             replaces_partitions: choices.replaces_partitions,
+            needs_new_partitions: choices.needs_new_partitions,
+            allows_empty: choices.allows_empty,
             dropped: choices.dropped,
             time_ms: choices.time_ms,
             ..Self::default()
@@ -113,6 +135,7 @@ impl Append {
         }
         if choices.rebuilds {
             append.removal = Removal::Everything;
+            append.replaces_rows = table.is_some_and(|table| table.manifest.records > 0);
             append.schema = Schema::default();
         }
         append
@@ -128,13 +151,26 @@ impl Append {
         self.inputs.as_ref().is_some_and(|inputs| inputs.contains_key(name))
     }
 
+    /// Notes that the job's tasks call the file `name` by another name, if the job reads it.
+    pub fn list_as(&mut self, name: &str, listed: &str) {
+        if name != listed && self.records(name) {
+            self.recorded_names.insert(listed.into(), name.into());
+        }
+    }
+
     /// Whether the job has nothing to read. It must then leave its other inputs unread too.
     pub fn reads_nothing(&self) -> bool {
         match &self.removal {
             Removal::Merged(parts) => parts.is_empty(),
-            Removal::Partitions(_) => true,
+            Removal::Partitions(_) | Removal::Inputs(_) => true,
             _ => self.inputs.as_ref().is_some_and(BTreeMap::is_empty),
         }
+    }
+
+    /// Whether the job may replace rows if it writes this many. One that only follows the removal of files does not count.
+    pub fn replaces_rows(&self, written: u64) -> bool {
+        let may_replace_partition = self.replaces_partitions && self.version > 0 && written > 0;
+        (self.replaces_rows || may_replace_partition) && !self.reads_nothing()
     }
 
     /// Whether the job has nothing to read or to record. It then commits nothing.
@@ -149,7 +185,7 @@ impl Append {
             Removal::Everything => Action::Rebuild,
             Removal::Batches(_) => Action::Redo,
             Removal::Merged(_) => Action::Compact,
-            Removal::Partitions(_) => Action::Drop,
+            Removal::Partitions(_) | Removal::Inputs(_) => Action::Drop,
         }
     }
 

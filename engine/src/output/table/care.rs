@@ -1,11 +1,14 @@
-//! The care of a table: the jobs that merge its small parts or drop its partitions. This file decides which parts they
+//! The care of a table: the jobs that merge its small parts, or drop partitions or inputs. This file decides what they
 //! remove. `convert/merge.rs` writes the merged ones.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::append::Removal;
-use super::listed::{file_of, folder_of, is_within, partition_in, version_of};
+use super::ledger::{Ledger, UNTRACED};
+use super::listed::{is_within, partition_in, partition_of, split_extension, version_of};
 use super::{Action, Append, Choices, Table, with_records};
+use crate::error::Advice;
 
 /// What a job does to a table that it gives no new rows.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,13 +18,15 @@ pub enum Care {
     Compact(u64),
     /// Removes the partitions in and below these folders of the table.
     Drop(Vec<String>),
+    /// Removes the rows of the recorded inputs whose names are these paths, or end with them.
+    DropInputs(Vec<String>),
 }
 
 impl Care {
     /// Starts the job. `sizes` has the size of each file of the table, by its path in the table.
     ///
     /// # Errors
-    /// Fails, with the reason, if there is no such table or partition.
+    /// Fails, with the reason, if there is no such table, partition or input.
     pub fn begin(
         &self,
         table: Option<&Table>,
@@ -33,6 +38,7 @@ impl Care {
         append.removal = match self {
             Self::Compact(bytes) => Removal::Merged(parts_to_merge(table, sizes, *bytes)),
             Self::Drop(folders) => Removal::Partitions(existing(table, folders)?),
+            Self::DropInputs(paths) => Removal::Inputs(batches_of(&table.log.ledger, paths)?),
         };
         Ok(append)
     }
@@ -45,11 +51,55 @@ impl Append {
     }
 }
 
-/// The folder of a part, and the end of its name. Only parts of one kind can be merged.
-pub(crate) fn kind_of(part: &str) -> (&str, &str) {
-    let file = file_of(part);
-    let ending = file.find("-empty-").or_else(|| file.find('.')).unwrap_or(file.len());
-    (folder_of(part), &file[ending..])
+/// The partition of a part, and the extension of its name. Only parts of one kind can be merged.
+pub(crate) fn kind_of(part: &str) -> (Cow<'_, str>, &str) {
+    let (_, extension) = split_extension(part);
+    (partition_of(part), extension)
+}
+
+/// The batches of the inputs with these paths. No other input may share them.
+fn batches_of(ledger: &Ledger, paths: &[String]) -> Result<BTreeSet<u64>, String> {
+    let mut names = BTreeSet::new();
+    let mut batches = BTreeMap::new();
+    for path in paths {
+        let name = recorded_name(ledger, path)?;
+        names.insert(name);
+        batches.insert(ledger.inputs[name].batch, name);
+    }
+
+    if let Some(name) = batches.get(&UNTRACED) {
+        return Err(format!("it cannot tell which rows came from {name}; {}", Advice::Rebuild));
+    }
+    for (other, known) in &ledger.inputs {
+        if let Some(name) = batches.get(&known.batch)
+            && !names.contains(other)
+            && known.len() != Some(0)
+        {
+            return Err(format!(
+                "it cannot tell the rows of {name} from those of {other}; drop both, or {}",
+                Advice::Rebuild
+            ));
+        }
+    }
+    Ok(batches.into_keys().collect())
+}
+
+/// The name of the only input that is at this path, or whose name ends with it.
+fn recorded_name<'l>(ledger: &'l Ledger, path: &str) -> Result<&'l String, String> {
+    if let Some((name, _)) = ledger.inputs.get_key_value(path) {
+        return Ok(name);
+    }
+
+    let ending = format!("/{}", path.trim_start_matches("./"));
+    let mut names = ledger.inputs.keys().filter(|name| name.ends_with(&ending));
+    match (names.next(), names.next(), ledger.inputs.keys().next_back()) {
+        (Some(name), None, _) => Ok(name),
+        (Some(name), Some(other), _) => {
+            Err(format!("'{path}' may be its input {name} or {other}; give the whole name"))
+        }
+        (None, _, Some(example)) => Err(format!("it has no input '{path}'; its inputs have names such as {example}")),
+        (None, _, None) => Err("it has recorded no inputs".into()),
+    }
 }
 
 /// The small parts that have a partner, and the parts whose types are narrower than the table's.
@@ -85,9 +135,9 @@ fn parts_to_merge(table: &Table, sizes: &BTreeMap<&str, u64>, target_bytes: u64)
 
 /// Checks that each folder has rows, or was dropped before, so that a drop can be repeated.
 fn existing(table: &Table, folders: &[String]) -> Result<Vec<String>, String> {
-    let present: BTreeSet<&str> = with_records(&table.manifest.parts).map(|part| folder_of(&part.name)).collect();
+    let present: BTreeSet<_> = with_records(&table.manifest.parts).map(|part| partition_of(&part.name)).collect();
     let dropped = table.log.ledger.dropped.iter().map(String::as_str);
-    let known: Vec<_> = present.iter().copied().chain(dropped).map(partition_in).collect();
+    let known: Vec<_> = present.iter().map(|folder| &**folder).chain(dropped).map(partition_in).collect();
 
     let mut checked = Vec::new();
     for folder in folders {

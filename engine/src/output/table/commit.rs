@@ -1,17 +1,21 @@
-//! Plans a commit: which parts go, which come, and what the next manifest says. All kinds of change go through here.
+//! Plans a commit: which files go, which come, and what the next manifest says. All kinds of change go through here.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use super::append::Removal;
-use super::conflicts::{check_corrected, check_merged, check_reread, check_skipped, partition_column};
+use super::care::kind_of;
+use super::conflicts::partition_column;
 use super::history::{self, Record};
 use super::intent::Intent;
-use super::ledger::{Known, Ledger, UNTRACED, Upstream};
-use super::listed::{TAG_LEN, folder_of, is_bad_list, is_within, partition_in, respelled, versioned};
+use super::ledger::{Known, Ledger, Upstream};
+use super::listed::{TAG_LEN, folder_of, is_bad_list, partition_in, respelled, rewritten, versioned};
 use super::log::Log;
-use super::{Action, Addition, Append, Dropped, MAX_MANIFEST, Schema, Summary, Table};
+use super::origins::Traced;
+use super::parts::Parts;
+use super::ranges::{Ranges, len_of};
+use super::{Addition, Append, MAX_MANIFEST, Original, Rewrite, Schema, Summary, Table};
 use super::{bad_records_of, encoded, hex_digest, with_records};
-use crate::error::Advice;
 use crate::output::PartSummary;
 use crate::output::commit::{Manifest, PartEntry, SUCCESS, part_name};
 use crate::row::OutputFormat;
@@ -32,37 +36,117 @@ pub struct Commit {
     pub parts: Vec<(usize, String)>,
     /// Name and content of a part without rows, if the table would otherwise have no part.
     pub empty_part: Option<(String, Vec<u8>)>,
-    /// The parts whose schemas must pass [`Commit::check`] before anything is stored.
-    pub unchecked: Vec<String>,
+    /// Further new files. If there are any, the caller must write them outside of the table, and then call
+    /// [`Commit::complete`].
+    pub rewrites: Vec<Rewrite>,
     /// The new content of `_SUCCESS`.
     pub manifest: Vec<u8>,
     /// The table after the commit.
     pub table: Table,
-    /// The columns of 64-bit integers that become floats.
-    rounded_columns: Vec<String>,
 }
 
 impl Commit {
-    /// Checks that an earlier part loses nothing in the table's new types.
+    /// Updates the manifest with the summary of each of the `rewrites`, in their order.
     ///
     /// # Errors
-    /// Fails, with the reason, if it does.
-    pub fn check(&self, part: &Schema) -> Result<(), String> {
-        match self.rounded_columns.iter().find(|column| part.has_large_integers(column)) {
-            Some(column) => Err(format!(
-                "its column {column} has integers that a float cannot hold, but the job writes floats; convert that column"
-            )),
-            None => Ok(()),
+    /// Fails, with the reason, if the manifest becomes too large.
+    pub fn complete(&mut self, summaries: &[PartSummary]) -> Result<(), String> {
+        if self.rewrites.is_empty() {
+            return Ok(());
         }
+
+        let Table { manifest, log, .. } = &mut self.table;
+        for (rewrite, summary) in self.rewrites.iter().zip(summaries) {
+            let Ok(index) = manifest.parts.binary_search_by(|part| part.name.cmp(&rewrite.name)) else { continue };
+            manifest.parts[index].summary = *summary;
+            if let Some(record) = log.history.last_mut() {
+                let removed_rows = rewrite.records.saturating_sub(summary.records);
+                record.summary.removed_rows = record.summary.removed_rows.saturating_add(removed_rows);
+            }
+        }
+
+        let totals = Manifest::new("", std::mem::take(&mut manifest.parts), BTreeMap::new(), 0);
+        manifest.records = totals.records;
+        manifest.bytes = totals.bytes;
+        manifest.parts = totals.parts;
+
+        self.manifest = bounded(encoded(manifest, log))?;
+        self.table.digest = hex_digest(&self.manifest);
+        Ok(())
     }
 }
 
-/// The parts of a table and of a job, sorted by what a commit does with them.
-struct Parts<'p> {
-    kept: Vec<&'p PartEntry>,
-    removed: Vec<&'p PartEntry>,
-    /// The job's parts that the table takes, with their positions in the job's manifest.
-    taken: Vec<(usize, &'p PartEntry)>,
+/// The next version of a table, while it is planned.
+struct Draft<'d> {
+    version: u64,
+    tag: &'d str,
+    schema: Arc<Schema>,
+    ledger: Ledger,
+    /// All parts of that version. Those that are rewritten have the summaries of their originals.
+    parts: Vec<PartEntry>,
+    rewrites: Vec<Rewrite>,
+    /// The files that the commit adds to the table, without the job's list of bad records, and those that it removes.
+    adds: Vec<String>,
+    removes: Vec<String>,
+}
+
+impl Draft<'_> {
+    fn add(&mut self, part: PartEntry, ranges: Ranges) {
+        self.ledger.set_ranges(&part.name, ranges);
+        self.adds.push(part.name.clone());
+        self.parts.push(part);
+    }
+
+    fn remove(&mut self, name: &str) {
+        self.ledger.forget_file(name);
+        self.removes.push(name.into());
+    }
+
+    /// Plans the file `name`. Returns its ranges, which are those of its original without the `lost` batches.
+    fn plan_rewrite(
+        &mut self,
+        original: Original,
+        name: &str,
+        ranges: Ranges,
+        lost: BTreeSet<u64>,
+        records: u64,
+    ) -> Ranges {
+        let kept = ranges.iter().filter(|(batch, _)| !lost.contains(batch)).collect();
+        self.rewrites.push(Rewrite { original, name: name.into(), ranges, lost, records, schema: self.schema.clone() });
+        kept
+    }
+
+    /// Replaces a part of the table with a copy that has the table's columns, and lacks the `lost` batches.
+    fn rewrite_part(&mut self, part: &PartEntry, lost: BTreeSet<u64>) {
+        let name = rewritten(&part.name, self.version, self.tag);
+        let original = Original::InTable(part.name.clone());
+        let ranges = self.ledger.ranges_of(part);
+        let kept = self.plan_rewrite(original, &name, ranges, lost, part.summary.records);
+        self.add(PartEntry { name, summary: part.summary }, kept);
+        self.remove(&part.name);
+    }
+
+    /// Removes the bad records of the batches that are `lost`.
+    fn cut_bad_lists(&mut self, is_lost: impl Fn(u64) -> bool) {
+        let lists: Vec<String> = self.ledger.batches.keys().filter(|name| is_bad_list(name)).cloned().collect();
+        for list in lists {
+            let whole = || Ranges::whole(self.ledger.batch_of(&list), 1);
+            let ranges = self.ledger.ranges.get(&list).cloned().unwrap_or_else(whole);
+            let lost: BTreeSet<u64> = ranges.batches().filter(|batch| is_lost(*batch)).collect();
+            if lost.is_empty() {
+                continue;
+            }
+
+            if ranges.batches().any(|batch| !lost.contains(&batch)) {
+                let name = rewritten(&list, self.version, self.tag);
+                let records = ranges.total();
+                let kept = self.plan_rewrite(Original::InTable(list.clone()), &name, ranges, lost, records);
+                self.ledger.set_ranges(&name, kept);
+                self.adds.push(name);
+            }
+            self.remove(&list);
+        }
+    }
 }
 
 impl Table {
@@ -73,158 +157,114 @@ impl Table {
     /// began.
     pub fn commit(&self, addition: &Addition<'_>) -> Result<Commit, String> {
         let Addition { append, job, manifest: added, .. } = *addition;
-        let mut ledger = append.revision.as_ref().unwrap_or(&self.log.ledger).clone();
-        let Parts { kept, removed, taken } = self.sort_parts(addition, &mut ledger)?;
-        let schema = self.next_schema(addition, &taken)?;
-        let widened = self.widened_columns(append, &schema)?;
-
         let version = self.log.version.saturating_add(1);
         let attempt = hex_digest(format!("{job} {}", self.digest).as_bytes());
         let tag = &attempt[..TAG_LEN];
-        let example = kept.first().map_or("", |part| part.name.as_str());
-        let in_table = |part: &PartEntry| PartEntry {
-            name: versioned(&respelled(&part.name, example), version, tag),
-            summary: part.summary,
-        };
-        let mut new_parts: Vec<PartEntry> = taken.iter().map(|(_, part)| in_table(part)).collect();
-        let parts = taken.iter().map(|(index, part)| (*index, in_table(part).name)).collect();
 
-        let mut empty_part = None;
-        if kept.is_empty()
-            && new_parts.is_empty()
-            && let Some(last) = removed.last()
-        {
-            let (part, bytes) = part_without_rows(&last.name, &schema)?;
-            let part = in_table(&part);
-            empty_part = Some((part.name.clone(), bytes));
-            new_parts.push(part);
+        let mut ledger = append.revision.as_ref().unwrap_or(&self.log.ledger).clone();
+        let mut traced = addition.trace(&self.log.ledger, version);
+        let parts = self.sort_parts(addition, &traced, &mut ledger)?;
+        if matches!(append.removal, Removal::Merged(_)) {
+            trace_merged(&ledger, &parts, &mut traced);
         }
 
-        let mut all_parts: Vec<PartEntry> = kept.iter().copied().chain(&new_parts).cloned().collect();
-        all_parts.sort_by(|a, b| a.name.cmp(&b.name));
+        let schema = Arc::new(self.next_schema(addition, &parts.taken)?);
+        self.check_partition_types(append, &schema)?;
+        let mut draft =
+            Draft { version, tag, schema, ledger, parts: vec![], rewrites: vec![], adds: vec![], removes: vec![] };
 
-        let bad_list = if added.bad_records > 0 { Some(bad_records_of(job)) } else { None };
-        let removed_lists = remove_bad_lists(&mut ledger, &append.removal);
-        record_inputs(&mut ledger, append, version);
-        ledger.batches.extend(bad_list.map(|name| (name, version)));
-        trace_parts(&mut ledger, append, version, Traced { removed: &removed, new: &new_parts, all: &all_parts });
+        let mut record = record_of(addition, version, &parts);
+        record.renamed = self.carry_over(&parts, &mut draft);
+        if !record.renamed.is_empty() {
+            record.tag = tag.into();
+        }
+
+        let moved = take_parts(addition, &parts, &traced, &mut draft);
+        let empty_part = add_empty_part(&parts, &mut draft)?;
+        draft.parts.sort_by(|a, b| a.name.cmp(&b.name));
+
+        match (&append.removal, &parts.replacement) {
+            (Removal::Everything, _) => draft.cut_bad_lists(|_| true),
+            (Removal::Batches(lost) | Removal::Inputs(lost), _) => draft.cut_bad_lists(|batch| lost.contains(&batch)),
+            (_, Some(replacement)) => draft.cut_bad_lists(|batch| replacement.rereads(batch)),
+            _ => {}
+        }
+
+        let Draft { schema, mut ledger, parts: all_parts, rewrites, adds, removes, .. } = draft;
+        record_inputs(&mut ledger, append, &traced, version);
+        ledger.set_ranges(&bad_records_of(job), traced.bad_list.clone());
+        if let Some(replacement) = &parts.replacement {
+            replacement.settle(&mut ledger, &traced, &all_parts, &parts.lost);
+        }
         if all_parts.len().max(ledger.inputs.len()) > MAX_ENTRIES {
             return Err(format!("it would have more than {MAX_ENTRIES} parts or recorded inputs; start a new table"));
         }
 
+        let is_uniform = self.is_uniform() || addition.adds_rows();
         let forgotten_jobs = self.log.jobs.len().saturating_sub(KEPT_JOBS - 1);
         let mut jobs = self.log.jobs[forgotten_jobs..].to_vec();
         jobs.push(job.to_string());
         let log = Log {
             version,
             id: if self.log.id.is_empty() { attempt.clone() } else { self.log.id.clone() },
-            schema,
+            schema: Schema::clone(&schema),
             jobs,
             ledger,
-            history: history::extended(&self.log.history, record_of(addition, version, &removed, &new_parts)),
+            history: history::extended(&self.log.history, record),
             revised_at: if append.revision.is_some() { version } else { self.log.revised_at },
-            widened_at: if widened.is_empty() { self.log.widened_at } else { version },
+            widened_at: if is_uniform { 0 } else { self.log.widened_at },
+            is_uniform,
         };
 
         let manifest = Manifest::new(&added.app, all_parts, added.counters.clone(), added.bad_records);
         let manifest = Manifest { job: Some(job.to_string()), ..manifest };
-        let bytes = encoded(&manifest, &log);
-        if bytes.len() as u64 > MAX_MANIFEST {
-            return Err(format!("its {SUCCESS} would have more than {} MiB; start a new table", MAX_MANIFEST >> 20));
-        }
+        let bytes = bounded(encoded(&manifest, &log))?;
 
-        let intent = Intent {
-            base: self.digest.clone(),
-            version,
-            job: job.into(),
-            adds: new_parts.into_iter().map(|part| part.name).collect(),
-            removes: removed.iter().map(|part| part.name.clone()).chain(removed_lists).collect(),
-            adds_bad_list: added.bad_records > 0,
-        };
-
-        let rounded_columns: Vec<String> =
-            widened.into_iter().filter(|column| column.may_round).map(|column| column.path).collect();
-        let mut unchecked = Vec::new();
-        if !rounded_columns.is_empty() {
-            unchecked.extend(kept.iter().map(|part| part.name.clone()));
-        }
-
-        let table = Self { digest: hex_digest(&bytes), manifest, log };
-        Ok(Commit { intent: intent.stored(tag), parts, empty_part, unchecked, manifest: bytes, table, rounded_columns })
+        let adds_bad_list = added.bad_records > 0;
+        let intent = Intent { base: self.digest.clone(), version, job: job.into(), adds, removes, adds_bad_list };
+        let table = Self { digest: hex_digest(&bytes), manifest, log, outdated: BTreeSet::new() };
+        Ok(Commit { intent: intent.stored(tag), parts: moved, empty_part, rewrites, manifest: bytes, table })
     }
 
-    /// Decides which parts stay, go and come, and checks that this is allowed. Notes dropped partitions in `ledger`.
-    fn sort_parts<'p>(&'p self, addition: &'p Addition<'_>, ledger: &mut Ledger) -> Result<Parts<'p>, String> {
-        let Addition { append, manifest: added, .. } = *addition;
-        let mut taken = taken_parts(addition, ledger)?;
-        let written: BTreeSet<&str> = taken.iter().map(|(_, part)| folder_of(&part.name)).collect();
-        if !append.reads_nothing() && append.removal != Removal::Everything {
-            self.check_layout(added)?;
-        }
-
-        let mut cleared = Vec::new();
-        if append.replaces_partitions {
-            self.check_spelling(&written)?;
-            self.check_removals(append, &written)?;
-            cleared.extend(written.iter().copied().map(partition_in));
-        }
-        if let Removal::Partitions(folders) = &append.removal {
-            cleared.extend(folders.iter().map(|folder| partition_in(folder)));
-        }
-
-        let cleared: BTreeSet<_> = cleared.into_iter().collect();
-        let is_removed = |part: &&PartEntry| match &append.removal {
-            Removal::Everything => true,
-            Removal::Batches(batches) => batches.contains(&ledger.batch_of(&part.name)),
-            Removal::Merged(names) => names.contains(&part.name),
-            Removal::Nothing => !cleared.is_empty() && cleared.contains(&partition_in(folder_of(&part.name))),
-            Removal::Partitions(_) => {
-                let partition = partition_in(folder_of(&part.name));
-                cleared.iter().any(|folder| is_within(&partition, folder))
+    /// Puts what remains of the table's parts into the draft. Returns the parts that are rewritten with all their rows.
+    fn carry_over(&self, parts: &Parts<'_>, draft: &mut Draft<'_>) -> Vec<String> {
+        let has_new_columns = self.log.schema.outdates_parts(&draft.schema);
+        let mut renamed = Vec::new();
+        for part in &parts.kept {
+            if has_new_columns || self.outdated.contains(&part.name) {
+                draft.rewrite_part(part, BTreeSet::new());
+                renamed.push(part.name.clone());
+            } else {
+                draft.parts.push(PartEntry::clone(part));
             }
-        };
-        let (mut removed, mut kept): (Vec<_>, Vec<_>) = self.manifest.parts.iter().partition(is_removed);
-        self.check_conflicts(append, &removed)?;
-
-        match append.action() {
-            Action::Compact => check_merged(&removed, &Vec::from_iter(taken.iter().map(|(_, part)| *part)))?,
-            Action::Replace if append.inputs.is_some() => {
-                check_reread(ledger, append, &removed)?;
-                check_corrected(ledger, append, &kept)?;
-            }
-            Action::Redo | Action::Rebuild if append.dropped == Some(Dropped::Skip) => check_skipped(ledger, &removed)?,
-            Action::Drop => ledger.dropped.extend(removed.iter().map(|part| folder_of(&part.name).to_string())),
-            _ => {}
         }
 
-        // A table has a part without rows only while it has no others, so that readers find a file.
-        let has_only_empty_parts = kept.iter().all(|part| part.summary.records == 0);
-        if has_only_empty_parts && !taken.is_empty() {
-            removed.append(&mut kept);
+        for (part, lost) in &parts.cut {
+            draft.rewrite_part(part, lost.clone());
         }
-        if kept.is_empty() && taken.is_empty() && !append.reads_nothing() {
-            taken.extend(added.parts.iter().enumerate().find(|(_, part)| part.summary.records == 0));
+        for part in &parts.removed {
+            draft.remove(&part.name);
         }
-        Ok(Parts { kept, removed, taken })
+        renamed
     }
 
     fn next_schema(&self, addition: &Addition<'_>, taken: &[(usize, &PartEntry)]) -> Result<Schema, String> {
         match addition.append.removal {
             Removal::Everything => Ok(addition.schema.clone()),
             Removal::Merged(_) => Ok(self.log.schema.clone()),
-            _ if taken.is_empty() => Ok(self.log.schema.clone()),
+            _ if taken.iter().all(|(_, part)| part.summary.records == 0) => Ok(self.log.schema.clone()),
             _ => self.log.schema.with(&addition.schema),
         }
     }
 
-    /// The columns whose types are wider in `next`. A partition column keeps its type, because its values name folders.
-    fn widened_columns(&self, append: &Append, next: &Schema) -> Result<Vec<crate::row::Widened>, String> {
+    /// A partition column keeps its type, because its values name folders.
+    fn check_partition_types(&self, append: &Append, next: &Schema) -> Result<(), String> {
         if append.removal == Removal::Everything {
-            return Ok(Vec::new());
+            return Ok(());
         }
 
         let widened = self.log.schema.widened_in(next)?;
-        let Some(part) = with_records(&self.manifest.parts).next() else { return Ok(widened) };
+        let Some(part) = with_records(&self.manifest.parts).next() else { return Ok(()) };
         for folder in partition_in(folder_of(&part.name)) {
             let folder = String::from_utf8_lossy(&folder);
             let name = partition_column(&folder);
@@ -234,77 +274,87 @@ impl Table {
                 ));
             }
         }
-        Ok(widened)
+        Ok(())
     }
 }
 
-/// The job's parts with rows, without those of dropped partitions that it skips.
-fn taken_parts<'p>(addition: &'p Addition<'_>, ledger: &mut Ledger) -> Result<Vec<(usize, &'p PartEntry)>, String> {
-    let append = addition.append;
-    if append.reads_nothing() {
-        return Ok(Vec::new());
-    }
+/// Puts the job's parts into the draft. Returns those that need no rewriting, as in [`Commit::parts`].
+fn take_parts(
+    addition: &Addition<'_>,
+    parts: &Parts<'_>,
+    traced: &Traced<'_>,
+    draft: &mut Draft<'_>,
+) -> Vec<(usize, String)> {
+    let example = draft.parts.first().map(|part| part.name.clone()).unwrap_or_default();
+    // Another job may have changed the columns since this one began.
+    let lacks_columns = addition.adds_rows() && addition.schema.outdates_parts(&draft.schema);
 
-    let dropped: BTreeMap<_, _> = ledger.dropped.iter().map(|folder| (partition_in(folder), folder.clone())).collect();
-    let action = append.action();
-    let rereads = append.inputs.is_some() && action != Action::Append;
-    let mut taken = Vec::new();
-    for (index, part) in addition.manifest.parts.iter().enumerate() {
-        if part.summary.records == 0 {
-            continue;
+    let mut moved = Vec::new();
+    for (index, part) in &parts.taken {
+        let name = versioned(&respelled(&part.name, &example), draft.version, draft.tag);
+        let ranges = traced.parts.get(part.name.as_str()).cloned().unwrap_or_default();
+        if lacks_columns {
+            draft.plan_rewrite(Original::OfJob(*index), &name, ranges.clone(), BTreeSet::new(), part.summary.records);
+        } else {
+            moved.push((*index, name.clone()));
         }
-
-        match (dropped.get(&partition_in(folder_of(&part.name))), append.dropped) {
-            (Some(_), Some(Dropped::Skip)) => continue,
-            // Other batches may still lack their rows of this partition after a redo.
-            (Some(folder), Some(Dropped::Restore)) if rereads && action != Action::Redo => {
-                ledger.dropped.remove(folder);
-            }
-            (Some(folder), None) if rereads => {
-                return Err(format!(
-                    "its partition {folder} was dropped, but the job writes it again; {}",
-                    Advice::SkipOrRestore
-                ));
-            }
-            _ => {}
-        }
-        taken.push((index, part));
+        draft.add(PartEntry { name, summary: part.summary }, ranges);
     }
-    Ok(taken)
+    moved
 }
 
-/// A part without rows in the format of the part `example`, and its content.
-fn part_without_rows(example: &str, schema: &Schema) -> Result<(PartEntry, Vec<u8>), String> {
+/// Adds a part without rows if the draft has no part. Returns its name and content.
+fn add_empty_part(parts: &Parts<'_>, draft: &mut Draft<'_>) -> Result<Option<(String, Vec<u8>)>, String> {
+    let Some(example) = parts.removed.last() else { return Ok(None) };
+    if !draft.parts.is_empty() {
+        return Ok(None);
+    }
+
     let mut name = part_name(0, None);
     let mut bytes = Vec::new();
-    if let Some(format) = OutputFormat::of_part(example) {
+    if let Some(format) = OutputFormat::of_part(&example.name) {
         name = format!("{name}.{}", format.name());
-        bytes = schema.file_without_rows(format)?;
+        bytes = draft.schema.file_without_rows(format)?;
     }
 
+    let name = versioned(&name, draft.version, draft.tag);
     let summary = PartSummary { records: 0, bytes: bytes.len() as u64, crc32c: crc32c::crc32c(&bytes) };
-    Ok((PartEntry { name, summary }, bytes))
+    draft.add(PartEntry { name: name.clone(), summary }, Ranges::default());
+    Ok(Some((name, bytes)))
 }
 
-/// Forgets the lists of bad records whose inputs the job reads again, and returns their names.
-fn remove_bad_lists(ledger: &mut Ledger, removal: &Removal) -> Vec<String> {
-    let is_reread = |batch: &u64| match removal {
-        Removal::Everything => true,
-        Removal::Batches(batches) => batches.contains(batch),
-        _ => false,
-    };
-    let removed = ledger.batches.extract_if(.., |name, batch| is_bad_list(name) && is_reread(batch));
-    removed.map(|(name, _)| name).collect()
+/// Gives merged parts the ranges of their originals. The parts of each kind were merged in the order of their names.
+fn trace_merged<'a>(ledger: &Ledger, parts: &Parts<'a>, traced: &mut Traced<'a>) {
+    if ledger.inputs.is_empty() {
+        return;
+    }
+
+    let originals: BTreeMap<&str, &PartEntry> = parts.removed.iter().map(|part| (part.name.as_str(), *part)).collect();
+    let mut kinds: BTreeMap<_, Ranges> = BTreeMap::new();
+    for (name, part) in originals {
+        let ranges = kinds.entry(kind_of(name)).or_default();
+        for (batch, len) in ledger.ranges_of(part).iter() {
+            ranges.push(batch, len);
+        }
+    }
+
+    let mut cursors: BTreeMap<_, _> = kinds.into_iter().map(|(kind, ranges)| (kind, ranges.cursor())).collect();
+    for (_, part) in &parts.taken {
+        if let Some(cursor) = cursors.get_mut(&kind_of(&part.name)) {
+            traced.parts.insert(&part.name, cursor.take(len_of(part)));
+        }
+    }
 }
 
-fn record_inputs(ledger: &mut Ledger, append: &Append, version: u64) {
+fn record_inputs(ledger: &mut Ledger, append: &Append, traced: &Traced<'_>, version: u64) {
     if append.inputs.is_some() {
         ledger.home.clone_from(&append.home);
     }
 
-    for (name, stamp) in append.inputs.iter().flatten() {
+    for ((name, stamp), batch) in append.inputs.iter().flatten().zip(traced.inputs.values()) {
         let digest = append.digests.get(name).copied();
-        ledger.inputs.insert(name.clone(), Known { stamp: stamp.clone(), digest, batch: version });
+        let content = append.contents.get(name).copied();
+        ledger.inputs.insert(name.clone(), Known { stamp: stamp.clone(), digest, content, batch: *batch });
     }
 
     for (folder, id) in &append.upstreams {
@@ -312,47 +362,7 @@ fn record_inputs(ledger: &mut Ledger, append: &Append, version: u64) {
     }
 }
 
-/// The parts that a commit removes and adds, and all that the table then has.
-struct Traced<'p> {
-    removed: &'p [&'p PartEntry],
-    new: &'p [PartEntry],
-    all: &'p [PartEntry],
-}
-
-/// Joins the batches whose rows a commit has mixed, and forgets those of the removed parts.
-fn trace_parts(ledger: &mut Ledger, append: &Append, version: u64, parts: Traced<'_>) {
-    let action = append.action();
-    if matches!(action, Action::Compact | Action::Replace) && !ledger.inputs.is_empty() {
-        let mut traced = ledger.traced_batches();
-        traced.extend(&append.reread);
-        let or_untraced = |batch: u64| if traced.contains(&batch) { batch } else { UNTRACED };
-
-        let mut sets: BTreeMap<&str, BTreeSet<u64>> = BTreeMap::new();
-        for part in parts.removed.iter().filter(|part| part.summary.records > 0) {
-            let batch = or_untraced(ledger.batch_of(&part.name));
-            sets.entry(folder_of(&part.name)).or_default().insert(batch);
-        }
-
-        if action == Action::Compact {
-            for part in parts.new {
-                let batch = sets.get(folder_of(&part.name)).and_then(BTreeSet::first);
-                ledger.batches.insert(part.name.clone(), batch.copied().unwrap_or(UNTRACED));
-            }
-        } else {
-            let mut all: BTreeSet<u64> = std::mem::take(&mut sets).into_values().flatten().collect();
-            all.extend(&append.reread);
-            all.insert(or_untraced(version));
-            sets.insert("", all);
-        }
-        ledger.join(&Vec::from_iter(sets.into_values()), parts.all);
-    }
-
-    for part in parts.removed {
-        ledger.batches.remove(&part.name);
-    }
-}
-
-fn record_of(addition: &Addition<'_>, version: u64, removed: &[&PartEntry], new: &[PartEntry]) -> Record {
+fn record_of(addition: &Addition<'_>, version: u64, parts: &Parts<'_>) -> Record {
     let append = addition.append;
     let mut record = Record {
         summary: Summary {
@@ -361,16 +371,26 @@ fn record_of(addition: &Addition<'_>, version: u64, removed: &[&PartEntry], new:
             job: addition.job.into(),
             time_ms: append.time_ms,
             inputs: append.inputs.as_ref().map_or(0, BTreeMap::len),
-            added_rows: new.iter().map(|part| part.summary.records).fold(0, u64::saturating_add),
-            removed_rows: removed.iter().map(|part| part.summary.records).fold(0, u64::saturating_add),
+            added_rows: parts.taken.iter().map(|(_, part)| part.summary.records).fold(0, u64::saturating_add),
+            removed_rows: parts.removed.iter().map(|part| part.summary.records).fold(0, u64::saturating_add),
         },
         removed: Vec::new(),
         removed_empty: Vec::new(),
+        renamed: Vec::new(),
+        tag: String::new(),
     };
 
-    for part in removed {
+    for part in parts.changed() {
         let names = if part.summary.records > 0 { &mut record.removed } else { &mut record.removed_empty };
         names.push(part.name.clone());
     }
     record
+}
+
+/// Passes the content of a manifest on, unless it is too large.
+fn bounded(manifest: Vec<u8>) -> Result<Vec<u8>, String> {
+    if manifest.len() as u64 > MAX_MANIFEST {
+        return Err(format!("its {SUCCESS} would have more than {} MiB; start a new table", MAX_MANIFEST >> 20));
+    }
+    Ok(manifest)
 }

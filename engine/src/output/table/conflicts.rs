@@ -6,8 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use percent_encoding::percent_decode_str;
 
 use super::append::Removal;
-use super::ledger::{Ledger, UNTRACED};
-use super::listed::{folder_of, partition_in, version_of};
+use super::ledger::Ledger;
+use super::listed::{folder_of, partition_in, partition_of, version_of};
+use super::origins::Traced;
+use super::ranges::len_of;
 use super::{Action, Append, Table, with_records};
 use crate::error::Advice;
 use crate::output::commit::{Manifest, PartEntry};
@@ -59,7 +61,7 @@ impl Table {
     pub(super) fn check_conflicts(&self, append: &Append, removed: &[&PartEntry]) -> Result<(), String> {
         let has_other_id = !append.table_id.is_empty() && append.table_id != self.log.id;
         let was_recreated = self.log.version < append.version || has_other_id;
-        if append.revision.is_some() {
+        if append.revision.is_some() || matches!(append.removal, Removal::Inputs(_)) {
             let is_unchanged = self.log.version == append.version && !was_recreated;
             return if is_unchanged { Ok(()) } else { Err(CHANGED.into()) };
         }
@@ -95,7 +97,7 @@ impl Table {
             if record.summary.version <= append.version || record.summary.action == Action::Compact {
                 continue;
             }
-            if let Some(part) = record.removed.iter().find(|part| written.contains(folder_of(part))) {
+            if let Some(part) = record.removed.iter().find(|part| written.contains(&*partition_of(part))) {
                 return Err(format!("another job has written to {} meanwhile; run this job again", folder_of(part)));
             }
         }
@@ -103,36 +105,48 @@ impl Table {
     }
 }
 
-/// Rejects a job that records its inputs, and would replace rows that are certain to come from other recorded files.
-pub(super) fn check_reread(ledger: &Ledger, append: &Append, removed: &[&PartEntry]) -> Result<(), String> {
-    let mut unread = BTreeMap::new();
-    for (name, known) in &ledger.inputs {
-        if known.batch != UNTRACED && !append.reread.contains(&known.batch) {
-            unread.entry(known.batch).or_insert(name);
-        }
-    }
-
-    for part in removed {
-        if let Some(input) = unread.get(&ledger.batch_of(&part.name)) {
-            let partition = folder_of(&part.name);
+/// Rejects a job that replaces partitions with a changed file, and would keep earlier rows of that file's batch.
+pub(super) fn check_corrected(append: &Append, remaining: &[(&PartEntry, u64)]) -> Result<(), String> {
+    for (part, batch) in remaining {
+        if let Some(input) = append.corrected.get(batch) {
+            let partition = partition_of(&part.name);
             return Err(format!(
-                "the job would replace {partition}, but does not read the files that its rows came from, which were added \
-                 with {input}; {}",
-                Advice::ReadOrDrop
+                "its input {input} has changed, and the job would keep earlier rows in {partition}; {}",
+                Advice::RedoByAppend
             ));
         }
     }
     Ok(())
 }
 
-/// Rejects a job that replaces partitions with a changed file, and would keep earlier rows of that file's batch.
-pub(super) fn check_corrected(ledger: &Ledger, append: &Append, kept: &[&PartEntry]) -> Result<(), String> {
-    for part in kept.iter().filter(|part| part.summary.records > 0) {
-        if let Some(input) = append.corrected.get(&ledger.batch_of(&part.name)) {
-            let partition = folder_of(&part.name);
+/// Rejects a correction that only removes rows, because its file may have been truncated. `lost` are the batches that
+/// lose rows.
+pub(super) fn check_emptied(append: &Append, traced: &Traced<'_>, lost: &BTreeSet<u64>) -> Result<(), String> {
+    if append.allows_empty || append.corrected.is_empty() {
+        return Ok(());
+    }
+
+    let with_rows: BTreeSet<u64> = traced.parts.values().flat_map(|ranges| ranges.batches()).collect();
+    let inputs_with_rows = traced.inputs.iter().filter(|(_, batch)| with_rows.contains(*batch));
+    let refilled: BTreeSet<&u64> = inputs_with_rows.filter_map(|(name, _)| append.earlier.get(*name)).collect();
+    for (batch, input) in &append.corrected {
+        if append.records(input) && lost.contains(batch) && !refilled.contains(batch) {
+            return Err(format!("its input {input} had rows, and now gives none; {}", Advice::AllowEmpty));
+        }
+    }
+    Ok(())
+}
+
+/// Rejects a job that has computed each partition as a whole, and would add to one that keeps other rows.
+pub(super) fn check_new_partitions(remaining: &[(&PartEntry, u64)], taken: &[&PartEntry]) -> Result<(), String> {
+    let written: BTreeSet<_> = taken.iter().map(|part| partition_in(&partition_of(&part.name))).collect();
+    for (part, _) in remaining {
+        let partition = partition_of(&part.name);
+        if written.contains(&partition_in(&partition)) {
             return Err(format!(
-                "its input {input} has changed, and the job would keep earlier rows in {partition}; {}",
-                Advice::RedoByAppend
+                "its partition {partition} has rows of earlier runs, which the job's totals or distinct rows do not take \
+                 into account; {}",
+                Advice::RebuildOrPerRun
             ));
         }
     }
@@ -143,8 +157,8 @@ pub(super) fn check_corrected(ledger: &Ledger, append: &Append, kept: &[&PartEnt
 pub(super) fn check_skipped(ledger: &Ledger, removed: &[&PartEntry]) -> Result<(), String> {
     let dropped: BTreeSet<_> = ledger.dropped.iter().map(|folder| partition_in(folder)).collect();
     for part in removed.iter().filter(|part| part.summary.records > 0) {
-        let partition = folder_of(&part.name);
-        if dropped.contains(&partition_in(partition)) {
+        let partition = partition_of(&part.name);
+        if dropped.contains(&partition_in(&partition)) {
             return Err(format!(
                 "its partition {partition} has got rows since it was dropped, which skipping it would remove; {}",
                 Advice::DropOrRestore
@@ -154,16 +168,13 @@ pub(super) fn check_skipped(ledger: &Ledger, removed: &[&PartEntry]) -> Result<(
     Ok(())
 }
 
-/// Rejects merged parts that lack something of the parts that they replace. A record of plain text may have several
-/// lines, so text is compared by its size.
+/// Rejects merged parts that lack something of the parts that they replace.
 pub(super) fn check_merged(removed: &[&PartEntry], merged: &[&PartEntry]) -> Result<(), String> {
     let totals = |parts: &[&PartEntry]| {
         let mut totals: BTreeMap<String, u64> = BTreeMap::new();
         for part in parts {
-            let is_text = OutputFormat::of_part(&part.name).is_none();
-            let amount = if is_text { part.summary.bytes } else { part.summary.records };
-            let total = totals.entry(folder_of(&part.name).into()).or_default();
-            *total = total.saturating_add(amount);
+            let total = totals.entry(partition_of(&part.name).into()).or_default();
+            *total = total.saturating_add(len_of(part));
         }
         totals
     };

@@ -7,12 +7,13 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use super::{
-    Addition, Append, Commit, INTENTS, Schema, Table, bad_records_of, check_replaced, sample, separate_output,
-};
+use super::{Addition, Append, Commit, INTENTS, Original, Rewrite, Schema, Table};
+use super::{bad_records_of, check_replaced, is_origins, sample, separate_output};
 use crate::error::Error;
 use crate::file_system::{self, Ability, COPY, Entry, FolderLock, Wait, move_file};
+use crate::output::PartSummary;
 use crate::output::commit::{BAD_RECORDS, Manifest, Pending, SUCCESS, read_manifest, recover};
 use crate::scratch::{Folder, Scratch as _, TempFolder};
 
@@ -155,7 +156,15 @@ impl Staging {
         }
 
         let other_files = files.keys().map(String::as_str);
-        let addition = Addition::from_output(append, job, &manifest, schema, other_files).map_err(&refused)?;
+        let mut addition = Addition::from_output(append, job, &manifest, schema, other_files).map_err(&refused)?;
+        for name in files.keys() {
+            if is_origins(name) {
+                addition.add_origins(&fs::read(staged.join(name)).map_err(failed())?);
+            } else if name == BAD_RECORDS {
+                addition.set_bad_list(&fs::read(staged.join(name)).map_err(failed())?);
+            }
+        }
+
         for partition in addition.partitions() {
             if folder.join(partition).join(SUCCESS).exists() {
                 return Err(refused(separate_output(partition)));
@@ -172,12 +181,23 @@ impl Staging {
         let bytes = fs::read(folder.join(SUCCESS)).map_err(failed())?;
 
         let mut intents = intents(folder);
-        let table = parsed(folder, &bytes)?;
-        let commit = table.commit(&addition).map_err(&refused)?;
-        drop(table);
-        for part in commit.unchecked.iter().filter(|part| folder.join(part).exists()) {
-            schema_of(folder, part).and_then(|schema| commit.check(&schema)).map_err(&refused)?;
+        let mut table = parsed(folder, &bytes)?;
+        for part in table.unchecked_parts(&addition) {
+            if folder.join(&part).exists() {
+                let schema = schema_of(folder, &part).map_err(&refused)?;
+                table.check_part(part, &schema);
+            }
         }
+
+        let mut commit = table.commit(&addition).map_err(&refused)?;
+        drop(table);
+
+        let mut summaries = Vec::new();
+        for (number, rewrite) in commit.rewrites.iter().enumerate() {
+            let summary = self.write_copy(number, rewrite, &manifest);
+            summaries.push(summary.map_err(|e| refused(rewrite.refusal(&e)))?);
+        }
+        commit.complete(&summaries).map_err(&refused)?;
 
         self.carry_out(&commit, &manifest, job).map_err(failed())?;
         let (intent_name, _) = &commit.intent;
@@ -240,6 +260,9 @@ impl Staging {
             moves.push((staged.join(staged_name), folder.join(name_in_table)));
         }
 
+        for (number, rewrite) in commit.rewrites.iter().enumerate() {
+            moves.push((self.path_of_copy(number), folder.join(&rewrite.name)));
+        }
         if let Some((name, bytes)) = &commit.empty_part {
             moves.push((self.write_hidden("part", bytes)?, folder.join(name)));
         }
@@ -261,6 +284,26 @@ impl Staging {
 
         move_file(&next_manifest, &folder.join(SUCCESS), folder)?;
         sync_folders(folder, folder)
+    }
+
+    /// The hidden file that holds the commit's rewrite with this number.
+    fn path_of_copy(&self, number: usize) -> PathBuf {
+        self.folder().with_file_name(format!("rewritten-{number}"))
+    }
+
+    /// Writes and syncs that file. `manifest` is the job's.
+    fn write_copy(&self, number: usize, rewrite: &Rewrite, manifest: &Manifest) -> io::Result<PartSummary> {
+        let original = File::open(match &rewrite.original {
+            Original::InTable(name) => self.table.join(name),
+            Original::OfJob(index) => self.folder().join(&manifest.parts[*index].name),
+        })?;
+        let len = original.metadata()?.len();
+        let read = move |out: &mut [u8], offset: u64| original.read_exact_at(out, offset);
+
+        let mut file = File::create_new(self.path_of_copy(number))?;
+        let summary = rewrite.write(Arc::new(read), len, &mut file)?;
+        file.sync_all()?;
+        Ok(summary)
     }
 
     /// Writes and syncs a hidden file.

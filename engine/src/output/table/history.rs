@@ -3,11 +3,12 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::listed::rewritten;
 use crate::row::Value;
 
 /// Maximum number of commits that a table remembers.
 const KEPT_COMMITS: usize = 1000;
-/// Maximum number of removed parts that they name together. The latest commit is always kept.
+/// Maximum number of removed and renamed parts that they name together. The latest commit is always kept.
 const KEPT_NAMES: usize = 200_000;
 
 /// What a commit has done.
@@ -25,7 +26,7 @@ pub enum Action {
     Redo,
     /// Merged parts, and changed no row.
     Compact,
-    /// Removed partitions.
+    /// Removed partitions, or the rows of inputs.
     Drop,
     /// An action of a later release.
     #[serde(other)]
@@ -61,9 +62,9 @@ pub struct Summary {
     pub time_ms: u64,
     /// Number of input files that it has recorded.
     pub inputs: usize,
-    /// Number of rows in the parts that it has added.
+    /// Number of rows that it has added.
     pub added_rows: u64,
-    /// Number of rows in the parts that it has removed.
+    /// Number of rows that it has removed.
     pub removed_rows: u64,
 }
 
@@ -83,20 +84,32 @@ impl Summary {
 pub(super) struct Record {
     #[serde(flatten)]
     pub(super) summary: Summary,
-    /// The parts with rows that it has removed.
+    /// The parts with rows that it has removed, or has replaced with copies that lack some rows.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) removed: Vec<String>,
     /// The parts without rows that it has removed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) removed_empty: Vec<String>,
+    /// The parts that it has replaced with copies that have the same rows, and the tag in the names of these copies.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) renamed: Vec<String>,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(super) tag: String,
+}
+
+impl Record {
+    /// The old and the new name of each part that it has `renamed`.
+    pub(super) fn renames(&self) -> impl Iterator<Item = (&str, String)> {
+        self.renamed.iter().map(|name| (name.as_str(), rewritten(name, self.summary.version, &self.tag)))
+    }
 }
 
 /// A history with one more commit, and without those that are too old.
 pub(super) fn extended(history: &[Record], latest: Record) -> Vec<Record> {
-    let mut names = latest.removed.len();
+    let mut names = latest.removed.len() + latest.renamed.len();
     let mut kept = vec![latest];
     for record in history.iter().rev().take(KEPT_COMMITS - 1) {
-        names += record.removed.len();
+        names += record.removed.len() + record.renamed.len();
         if names > KEPT_NAMES {
             break;
         }

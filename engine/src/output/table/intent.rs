@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::listed::is_bad_list;
+use super::listed::{is_bad_list, version_of};
 use super::{Table, bad_records_of, is_part, json};
 use crate::knob;
 
@@ -65,14 +65,16 @@ impl Table {
         }
 
         let listed: BTreeSet<_> = self.manifest.parts.iter().map(|part| &part.name).collect();
+        let is_listed = |name: &String| listed.contains(name) || self.log.ledger.batches.contains_key(name);
         let has_job = self.has_job(&job);
-        let has_committed = adds.iter().all(|name| listed.contains(name)) && (has_job || !adds_bad_list);
+        let has_committed = adds.iter().all(is_listed) && (has_job || !adds_bad_list);
         let age = self.log.version.abs_diff(version);
         let has_ended = has_committed || age >= knob!(KEPT_VERSIONS, 4, 6);
 
         let is_garbage = |name: &String| {
             if is_bad_list(name) {
-                return has_job && !self.log.ledger.batches.contains_key(name);
+                let is_rewritten = version_of(name).is_some();
+                return (has_job || is_rewritten) && !is_listed(name);
             }
             is_part(name) && !listed.contains(name)
         };

@@ -1,29 +1,39 @@
 //! What a table knows about the origin of its rows: the input files that it has had, and the parts that hold their rows.
 //!
-//! The inputs of one commit and the parts that it has written form a *batch*, whose number is that commit's version. A
-//! batch can be redone: its parts are removed, and its inputs are read again. Batches whose rows have been mixed, as by a
-//! compaction, are joined into one.
+//! A *batch* is a set of inputs whose rows cannot be told apart. A job that only maps gives each input a batch of its
+//! own, and the inputs of any other job share one. Each part is a sequence of [`Ranges`] of batches. A batch can be redone:
+//! its ranges are cut out of the parts, and its inputs are read again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use serde::{Deserialize, Serialize};
 
-use super::listed::version_of;
+use super::listed::{is_bad_list, version_of};
+use super::ranges::{Ranges, len_of};
+use super::select::Content;
 use crate::mem::digest::Digest;
 use crate::output::commit::PartEntry;
 
 /// The batch of rows whose inputs are not all recorded. It cannot be redone.
 pub(super) const UNTRACED: u64 = 0;
+/// The number of a batch is the version of its commit if that has at most one input, or is of an earlier release. Other
+/// batches are numbered from here.
+pub(super) const FIRST_NUMBERED: u64 = 1 << 32;
 /// The stamp of a file of which the table may have only some rows. It equals the stamp of no file.
 pub(super) const PARTLY_READ: &str = "partly read";
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Ledger {
-    /// The files that jobs with `--only-new` have read, by name.
+    /// The files that jobs with `--only-new` have read, by name. A master of an earlier release must fail on a job's
+    /// revision, because it would drop the `ranges`.
+    #[serde(rename = "known", alias = "inputs")]
     pub(super) inputs: BTreeMap<String, Known>,
     /// The batch of each list of bad records, and of each part whose batch is not its version.
     pub(super) batches: BTreeMap<String, u64>,
+    /// The ranges of the parts and lists that have several batches.
+    #[serde(default)]
+    pub(super) ranges: BTreeMap<String, Ranges>,
     /// The tables whose parts are among the inputs, by their folders.
     pub(super) upstreams: BTreeMap<String, Upstream>,
     /// The partitions that were dropped on purpose.
@@ -39,6 +49,9 @@ pub(super) struct Known {
     /// The file's length, and its modification time or ETag.
     pub(super) stamp: String,
     pub(super) digest: Option<Digest>,
+    /// The decompressed bytes of a compressed file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) content: Option<Content>,
     pub(super) batch: u64,
 }
 
@@ -73,9 +86,61 @@ impl Ledger {
         self.below(source).next().is_some() || self.inputs.contains_key(source.trim_end_matches('/'))
     }
 
+    /// The batch of a part or a list that has only one.
     pub(super) fn batch_of(&self, part: &str) -> u64 {
         let recorded = self.batches.get(part).copied();
         recorded.or_else(|| version_of(part)).unwrap_or(UNTRACED)
+    }
+
+    pub(super) fn ranges_of(&self, part: &PartEntry) -> Ranges {
+        match self.ranges.get(&part.name) {
+            Some(ranges) => ranges.clone(),
+            None => Ranges::whole(self.batch_of(&part.name), len_of(part)),
+        }
+    }
+
+    /// Records the ranges of a part, or of a list of bad records.
+    pub(super) fn set_ranges(&mut self, name: &str, ranges: Ranges) {
+        self.forget_file(name);
+        let Some(first) = ranges.batches().next() else { return };
+
+        // The keys of `batches` are also how a table knows its lists.
+        let is_list = is_bad_list(name);
+        if ranges.count() > 1 {
+            self.ranges.insert(name.into(), ranges);
+            if is_list {
+                self.batches.insert(name.into(), UNTRACED);
+            }
+        } else if is_list || first != self.batch_of(name) {
+            self.batches.insert(name.into(), first);
+        }
+    }
+
+    /// Forgets a part, or a list of bad records.
+    pub(super) fn forget_file(&mut self, name: &str) {
+        self.batches.remove(name);
+        self.ranges.remove(name);
+    }
+
+    /// The batches that have rows in these parts.
+    pub(super) fn batches_with_rows(&self, parts: &[PartEntry]) -> BTreeSet<u64> {
+        let mut batches = BTreeSet::new();
+        for part in parts {
+            batches.extend(self.ranges_of(part).batches());
+        }
+        batches
+    }
+
+    /// The batches that share a part or a list with another.
+    pub(super) fn mixed_batches(&self) -> BTreeSet<u64> {
+        self.ranges.values().flat_map(Ranges::batches).collect()
+    }
+
+    /// A number from which on no batch is in use.
+    pub(super) fn unused_batch(&self) -> u64 {
+        let of_inputs = self.inputs.values().map(|known| known.batch);
+        let of_files = self.batches.values().copied().chain(self.ranges.values().flat_map(Ranges::batches));
+        of_inputs.chain(of_files).fold(FIRST_NUMBERED, |unused, batch| unused.max(batch.saturating_add(1)))
     }
 
     /// The batches that have inputs.
@@ -100,7 +165,11 @@ impl Ledger {
             *batch = joins.find(*batch);
         }
 
-        for part in parts {
+        for (name, ranges) in std::mem::take(&mut self.ranges) {
+            self.set_ranges(&name, ranges.iter().map(|(batch, len)| (joins.find(batch), len)).collect());
+        }
+
+        for part in parts.iter().filter(|part| !self.ranges.contains_key(&part.name)) {
             let batch = self.batch_of(&part.name);
             let joined = joins.find(batch);
             if joined != batch {
@@ -112,12 +181,12 @@ impl Ledger {
 
 /// Disjoint sets of batches. The lowest number stands for a set, so a set that includes [`UNTRACED`] is untraced.
 #[derive(Default)]
-struct Joins {
+pub(super) struct Joins {
     parents: BTreeMap<u64, u64>,
 }
 
 impl Joins {
-    fn add(&mut self, set: &BTreeSet<u64>) {
+    pub(super) fn add(&mut self, set: &BTreeSet<u64>) {
         let mut roots: BTreeSet<u64> = set.iter().map(|batch| self.find(*batch)).collect();
         let Some(lowest) = roots.pop_first() else { return };
         for root in roots {
@@ -125,7 +194,7 @@ impl Joins {
         }
     }
 
-    fn find(&mut self, batch: u64) -> u64 {
+    pub(super) fn find(&mut self, batch: u64) -> u64 {
         let mut root = batch;
         while let Some(parent) = self.parents.get(&root) {
             root = *parent;

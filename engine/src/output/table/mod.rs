@@ -7,6 +7,9 @@
 //! files, and [`Care`] for one that merges parts or drops partitions. The manifest's `log` has the table's [`Schema`], the
 //! `ledger` of its inputs, and its `history`.
 //!
+//! The ledger knows which input gave which `ranges` of each part, from the `origins` that a job reports. `parts` and
+//! `replace` decide which rows a commit removes, and a [`Rewrite`] copies a part without them.
+//!
 //! Only [`folder`] does I/O. Tables in buckets and in a cluster's store are written by `cluster/src/publish/append.rs`.
 
 mod append;
@@ -19,9 +22,15 @@ mod intent;
 mod ledger;
 mod listed;
 mod log;
+mod origins;
+mod parts;
+mod ranges;
+mod replace;
+mod rewrite;
 mod schema;
 mod select;
 mod state;
+pub(crate) mod stored;
 #[cfg(test)]
 mod tests;
 
@@ -42,8 +51,12 @@ pub use commit::Commit;
 pub use history::{Action, Summary};
 pub use intent::{Garbage, INTENTS};
 pub use listed::{Listed, is_part, is_versioned};
+pub(crate) use origins::Origins;
+pub use origins::is_origins;
+pub(crate) use ranges::{Cursor, Ranges};
+pub use rewrite::{Original, Rewrite};
 pub use schema::Schema;
-pub use select::{File, MAX_DIGESTED_BYTES, Selection, source_of};
+pub use select::{Examined, Examiner, File, MAX_DIGESTED_BYTES, Selection, source_of};
 pub use state::{Partition, State};
 
 /// Maximum size of a table's manifest, in bytes.
@@ -56,6 +69,8 @@ pub struct Table {
     log: Log,
     /// Digest of `_SUCCESS`, in hexadecimal.
     digest: String,
+    /// The parts that [`Table::check_part`] has found to lack some of the table's columns or types.
+    outdated: BTreeSet<String>,
 }
 
 /// The finished output of a job, ready to be appended to a table.
@@ -65,6 +80,9 @@ pub struct Addition<'a> {
     job: &'a str,
     manifest: &'a Manifest,
     schema: Schema,
+    origins: Vec<Origins>,
+    /// The input of each bad record that the job lists.
+    bad_inputs: Vec<String>,
 }
 
 /// The path, within a table, of the file that lists the bad records skipped by this job.
@@ -77,12 +95,10 @@ pub fn output_of_bad_records(folder: &str) -> Option<&str> {
     folder.trim_end_matches('/').strip_suffix("/_bad")
 }
 
-/// The part from which the schema of an output can be read, if its format has a schema.
+/// The part from which the schema of an output can be read. Plain text has none.
 pub fn sample(manifest: &Manifest) -> Option<&PartEntry> {
-    let has_schema = |format| matches!(format, OutputFormat::Parquet | OutputFormat::Csv);
     let part = with_records(&manifest.parts).next()?;
-    let format = OutputFormat::of_part(&part.name)?;
-    if has_schema(format) { Some(part) } else { None }
+    OutputFormat::of_part(&part.name).map(|_| part)
 }
 
 fn with_records(parts: &[PartEntry]) -> impl Iterator<Item = &PartEntry> {
@@ -108,7 +124,7 @@ impl<'a> Addition<'a> {
         files: impl IntoIterator<Item = &'f str>,
     ) -> Result<Self, String> {
         let misnamed_part = manifest.parts.iter().map(|part| part.name.as_str()).find(|name| !is_part(name));
-        let extra_file = files.into_iter().find(|file| ![SUCCESS, BAD_RECORDS].contains(file));
+        let extra_file = files.into_iter().find(|file| ![SUCCESS, BAD_RECORDS].contains(file) && !is_origins(file));
         if let Some(file) = extra_file.or(misnamed_part) {
             return Err(format!("the job also writes the file {file}, but a table takes only parts"));
         }
@@ -117,7 +133,7 @@ impl<'a> Addition<'a> {
         if append.replaces_partitions && with_records(&manifest.parts).any(is_unpartitioned) {
             return Err("--replace-partitions needs --partition-by".into());
         }
-        Ok(Self { append, job, manifest, schema })
+        Ok(Self { append, job, manifest, schema, origins: Vec::new(), bad_inputs: Vec::new() })
     }
 
     #[doc(hidden)]
@@ -128,6 +144,11 @@ impl<'a> Addition<'a> {
         files: impl IntoIterator<Item = &'f str>,
     ) -> Result<Self, String> {
         Self::from_output(append, job, manifest, schema, files)
+    }
+
+    /// Whether the job has rows, and has not merged them from the table's own.
+    fn adds_rows(&self) -> bool {
+        self.manifest.records > 0 && self.append.action() != Action::Compact
     }
 
     /// The folders of the partitions that the job has written records to.
@@ -201,17 +222,39 @@ impl Table {
             Some(stored) => stored.into(),
             None => Log { jobs: manifest.job.iter().cloned().collect(), ..Log::default() },
         };
-        Ok(Self { manifest, log, digest: hex_digest(bytes) })
+        Ok(Self { manifest, log, digest: hex_digest(bytes), outdated: BTreeSet::new() })
     }
 
-    /// If the manifest has no schema, the part from which the caller must read the schema for [`Table::set_schema`].
+    /// For an output that no job has added to, the part from which the caller must read the schema for [`Table::set_schema`].
     pub fn sample(&self) -> Option<&PartEntry> {
-        if self.log.schema.is_empty() { sample(&self.manifest) } else { None }
+        if self.log.version == 0 { sample(&self.manifest) } else { None }
     }
 
     /// Sets the schema that was read from the part that [`Table::sample`] returns.
     pub fn set_schema(&mut self, schema: Schema) {
         self.log.schema = schema;
+    }
+
+    /// The parts whose schemas the caller must pass to [`Table::check_part`] before it commits `addition`. Earlier
+    /// releases gave new columns and types only to new parts.
+    pub fn unchecked_parts(&self, addition: &Addition<'_>) -> Vec<String> {
+        let keeps_parts = addition.append.action() != Action::Rebuild;
+        if self.is_uniform() || !addition.adds_rows() || !keeps_parts || self.log.schema.names().is_empty() {
+            return Vec::new();
+        }
+        with_records(&self.manifest.parts).map(|part| part.name.clone()).collect()
+    }
+
+    /// Lets the next commit rewrite a part, unless its schema is the table's.
+    pub fn check_part(&mut self, name: String, schema: &Schema) {
+        if schema.outdates_parts(&self.log.schema) {
+            self.outdated.insert(name);
+        }
+    }
+
+    /// Whether all parts are known to have the table's columns and types.
+    fn is_uniform(&self) -> bool {
+        self.log.is_uniform || self.log.version == 0
     }
 
     /// Whether this job has written the table, or added to it.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::listed::folder_of;
+use super::listed::partition_of;
 use super::{Summary, Table, with_records};
 use crate::output::commit::PartEntry;
 use crate::row::OutputFormat;
@@ -62,11 +62,10 @@ impl Table {
 
     /// Describes the table.
     pub fn state(&self) -> State {
-        let mut partitions: BTreeMap<&str, Partition> = BTreeMap::new();
+        let mut partitions: BTreeMap<_, Partition> = BTreeMap::new();
         for part in with_records(&self.manifest.parts) {
-            let name = folder_of(&part.name);
-            let partition =
-                partitions.entry(name).or_insert_with(|| Partition { name: name.into(), ..Default::default() });
+            let entry = partitions.entry(partition_of(&part.name));
+            let partition = entry.or_insert_with_key(|name| Partition { name: name.to_string(), ..Default::default() });
             partition.rows = partition.rows.saturating_add(part.summary.records);
             partition.parts += 1;
             partition.bytes = partition.bytes.saturating_add(part.summary.bytes);

@@ -148,7 +148,18 @@ impl Feeder {
         self.emit(0, self.batch.len(), out)?;
         self.batch.clear();
 
-        let file = json!({"name": name, "parsed": parsed_format_name(format)});
+        let mut file = json!({"name": name, "parsed": parsed_format_name(format)});
+        let file_ends = &mut self.router.outlet.file_ends;
+        if file_ends.are_wanted {
+            file_ends.files += 1;
+            let files = file_ends.files;
+            if self.needs_interpreter() {
+                file["earlier_files"] = files.into();
+            } else {
+                self.router.outlet.end_files(files);
+            }
+        }
+
         frame::append(Down::NextFile, &[file.to_string().as_bytes()], &mut self.router.frames);
         Ok(())
     }

@@ -5,6 +5,7 @@
 //! A task that only finds the columns of its input writes their `census`.
 
 pub(crate) mod census;
+mod file_ends;
 pub(crate) mod fold;
 pub(crate) mod gathered;
 pub(crate) mod outlet;

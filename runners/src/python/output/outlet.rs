@@ -6,11 +6,12 @@ use gristmill_engine::convert::Encoder;
 use gristmill_engine::error::Advice;
 use gristmill_engine::format::records;
 use gristmill_engine::row::{Batch, Value};
-use gristmill_engine::runner::Counters;
+use gristmill_engine::runner::{Counters, FileEnd};
 use gristmill_engine::steps::Join;
 use gristmill_engine::totals::Table;
 
 use super::census::Census;
+use super::file_ends::FileEnds;
 use super::gathered::{GATHERED, Gathered, Piece};
 use super::pruner::Pruner;
 use super::rows::{INVALID, batch_of_frame, rows_of_frame};
@@ -52,6 +53,7 @@ pub(crate) struct Outlet {
     /// The last metadata-only batch in its stored form, kept to skip duplicates.
     metadata: Vec<u8>,
     pub(crate) doubts: Doubts,
+    pub(crate) file_ends: FileEnds,
     record: Vec<u8>,
 }
 
@@ -108,6 +110,12 @@ impl Outlet {
         if let Some(pruner) = &mut self.pruner {
             pruner.set_memory(bytes);
         }
+    }
+
+    /// Notes that it has got all output of this many files, and none of the later ones.
+    pub(crate) fn end_files(&mut self, files: u32) {
+        let output_len = self.encoder.as_ref().map_or(self.file_ends.text_bytes, Encoder::written);
+        self.file_ends.found.push(FileEnd { files, output_len });
     }
 
     fn packs(&self) -> bool {

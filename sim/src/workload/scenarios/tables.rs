@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use gristmill_cluster::control::commit;
+use gristmill_cluster::store::{Name, Store as _};
 use gristmill_proto::v1::{JobState, TableChoices};
 
 use crate::apps::reference;
@@ -28,6 +29,7 @@ pub(super) fn all() -> Vec<Scenario> {
         partitions("replace-in-append", Growth::Append, Growth::ReplacePartitions).only_races(),
         compact(),
         drop_partition(),
+        cut(),
         corrected("redo", TableChoices { redo_changed: Some(true), ..TableChoices::default() }, "mended"),
         corrected("accept", TableChoices { redo_changed: Some(false), ..TableChoices::default() }, "arrived"),
         corrected("rebuild", TableChoices { rebuild: true, ..TableChoices::default() }, "mended"),
@@ -200,6 +202,44 @@ fn drop_partition() -> Scenario {
         });
     };
     Scenario::new("drop", story).job(copying("daily", DAILY).args(["--partition-by=record"]))
+}
+
+/// The rows of two inputs are merged into one part. One input is deleted and the other is corrected, so that the part is
+/// rewritten while the outsider appends.
+fn cut() -> Scenario {
+    let story = |stage: Stage| async move {
+        let mut user = stage.user(0).await;
+        let only_new = stage.addition(0, Growth::OnlyNew);
+        let store = stage.cluster.store.memory();
+        let folder = &only_new.spec().inputs[0];
+        let first_inputs: Vec<String> = names(store).into_iter().filter(|name| name.starts_with(folder)).collect();
+        user.run("first", &only_new).await;
+
+        let late = format!("{folder}late");
+        write(store, &late, Arc::new("wrong\n".into())).await;
+        user.run("second", &only_new).await;
+        user.run("compaction", &stage.care(&[])).await;
+
+        write(store, &late, Arc::new("mended\n".into())).await;
+        for name in first_inputs.into_iter().flat_map(Name::new) {
+            let _ = store.delete(&name, None).await;
+        }
+
+        stage.begin();
+        let users = stage.users.clone();
+        let part = Part { name: "part-00000".into(), lines: b"end\n".into() };
+        let writing = stage.race(async move { users.add_part_outside(OUTSIDER, TABLE, part, Growth::Append).await });
+        let mut redoing = only_new.clone();
+        redoing.choices = Some(TableChoices { redo_changed: Some(true), ..TableChoices::default() });
+        user.run("redo", &redoing).await;
+        stage.end();
+        writing.await;
+
+        // The outsider's commit may have refused the first redo.
+        user.run("again", &redoing).await;
+        stage.expect_rows(&["arrived", "end", "mended"]);
+    };
+    Scenario::new("cut", story).job(copying("arriving", "arrived\n"))
 }
 
 /// An input is corrected, and another arrives. A job with these choices meets an outsider that adds only new files. The

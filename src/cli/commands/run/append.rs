@@ -3,24 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 use std::hash::{BuildHasher as _, RandomState};
-use std::io::{self, BufRead as _, BufReader};
+use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::Ordering;
 
 use gristmill_engine::error::Error;
 use gristmill_engine::input::{Hidden, Input, Listing, Source};
-use gristmill_engine::mem::digest::{Digest, Digester};
-use gristmill_engine::output::table::{self, Append, Care, File, MAX_DIGESTED_BYTES, Selection, Table};
+use gristmill_engine::output::table::{self, Append, Care, File, Selection, Table};
 
+use super::compare;
 use crate::cli::commands::table::read_table;
 use crate::cli::flags::{ALL_INPUTS, JobFlags};
 use crate::cli::inputs::Named;
+use crate::cli::location;
 use crate::cli::output::Failure;
-use crate::cli::{location, signals};
-
-/// Bytes that are read in one call, for a digest.
-const BLOCK: usize = 1 << 20;
 
 /// The files, folders and globs of a job's named inputs.
 pub(super) type Specs = BTreeMap<String, Vec<String>>;
@@ -101,11 +97,15 @@ impl<'f> TableSnapshot<'f> {
         let offered: Vec<&Input> = lists.iter().flat_map(|inputs| inputs.iter()).collect();
         let files = files_of(&offered)?;
         let names: Vec<String> = files.iter().map(|file| file.name.clone()).collect();
-        let append = self.select(files, names.iter().map(String::as_str).zip(offered).collect())?;
+        let mut append = self.select(files, names.iter().map(String::as_str).zip(offered.clone()).collect())?;
+        for (name, input) in names.iter().zip(offered) {
+            append.list_as(name, &input.name());
+        }
 
         let mut names = names.iter();
         for inputs in lists {
-            inputs.retain(|_| names.next().is_some_and(|name| append.records(name)));
+            let mut kept = BTreeSet::new();
+            inputs.retain(|_| names.next().is_some_and(|name| append.records(name) && kept.insert(name)));
         }
         if !named.is_empty() {
             listing.inputs = named.values().flatten().cloned().collect();
@@ -134,7 +134,7 @@ impl<'f> TableSnapshot<'f> {
 
     fn begin_unrecorded(&self, listing: &Listing) -> Result<Append, Failure> {
         let choices = self.flags.table.choices();
-        if !choices.replaces_partitions {
+        if !choices.replaces_partitions && !self.table.as_ref().is_some_and(Table::has_inputs) {
             return Ok(Append::begin(self.table.as_ref(), &choices));
         }
 
@@ -168,11 +168,8 @@ impl<'f> TableSnapshot<'f> {
         }
         selection.find_moves(is_vacated);
 
-        let is_remote = inputs.values().any(|input| matches!(input.source, Source::Remote(_)));
-        for name in selection.undigested(if is_remote { MAX_DIGESTED_BYTES } else { u64::MAX }) {
-            let Some(input) = inputs.get(name.as_str()) else { continue };
-            selection.set_digest(&name, digest_of(input)?);
-        }
+        compare::examine_files(&mut selection, &inputs)?;
+        compare::look_up_unoffered(&mut selection)?;
         Ok(selection.finish().map_err(refused)?)
     }
 
@@ -289,7 +286,9 @@ fn files_of(inputs: &[&Input]) -> Result<Vec<File>, Failure> {
                 }
 
                 let meta = input.path.metadata().map_err(failed)?;
-                let version = format!("{}.{:09}", meta.mtime(), meta.mtime_nsec());
+                let modified = format!("{}.{:09}", meta.mtime(), meta.mtime_nsec());
+                let changed_ns = i128::from(meta.ctime()) * 1_000_000_000 + i128::from(meta.ctime_nsec());
+                let version = File::version_from_times(&modified, changed_ns);
                 File {
                     name: name_of(real_folders[folder].join(file)),
                     len,
@@ -306,24 +305,4 @@ fn files_of(inputs: &[&Input]) -> Result<Vec<File>, Failure> {
         });
     }
     Ok(files)
-}
-
-fn digest_of(input: &Input) -> Result<Digest, Failure> {
-    let failed = |source| Failure::File { action: "read", path: input.path.clone(), source };
-    let capacity = input.len.clamp(1, BLOCK as u64) as usize;
-    let mut reader = BufReader::with_capacity(capacity, input.reader().map_err(failed)?);
-    let mut digester = Digester::default();
-    loop {
-        if signals::STOP.load(Ordering::Relaxed) {
-            return Err(Error::Interrupted.into());
-        }
-
-        let block = reader.fill_buf().map_err(failed)?;
-        if block.is_empty() {
-            return Ok(digester.finish());
-        }
-        digester.update(block);
-        let len = block.len();
-        reader.consume(len);
-    }
 }

@@ -48,6 +48,10 @@ fn choices_of(job: &Job) -> Choices {
     choices.changed = answers.redo_changed.map(|redoes| if redoes { Changed::Redo } else { Changed::Accept });
     choices.moved = answers.moved;
     choices.dropped = answers.restore_dropped.map(|restores| if restores { Dropped::Restore } else { Dropped::Skip });
+    choices.already_added = answers.already_added;
+    choices.drops_deleted = answers.drop_deleted;
+    choices.needs_new_partitions = answers.new_partitions;
+    choices.allows_empty = job.spec.allow_empty;
     choices.since = answers.since;
     choices.time_ms = job.submitted_ms;
     choices
@@ -98,9 +102,9 @@ impl<E: MasterEnv> Operations<E> {
             return self.begin_care(spec, table, &choices).await;
         }
 
-        // A job that replaces partitions without `only_new` must tell the table which new files it has seen.
+        // A job without `only_new` must tell a table that records its inputs which new files it has seen.
         let is_unrecorded = spec.only_new.is_empty();
-        if is_unrecorded && !spec.replace_partitions {
+        if is_unrecorded && !spec.replace_partitions && !table.is_some_and(Table::has_inputs) {
             return Ok(Begun { append: Append::begin(table, &choices), new: BTreeMap::new() });
         }
 
@@ -114,7 +118,7 @@ impl<E: MasterEnv> Operations<E> {
         let may_be_empty = |pattern: &str| {
             let is_known =
                 table.is_some_and(|table| table.knows_source(&publish::known_as(store, &source_of(pattern))));
-            is_known && spec.append && !choices.rebuilds
+            is_known && spec.append && !is_unrecorded && !choices.rebuilds
         };
         let mut found = BTreeMap::new();
         let mut all_patterns = Vec::new();
@@ -148,8 +152,12 @@ impl<E: MasterEnv> Operations<E> {
         }
 
         let select = || publish::select(store, table, &choices, offer);
-        let append = objects::with_retries::<E::Rt, _, _>(select).await.map_err(&failed)?;
+        let mut append = objects::with_retries::<E::Rt, _, _>(select).await.map_err(&failed)?;
+        for (name, _) in &objects {
+            append.list_as(&publish::known_as(store, name.as_str()), name.as_str());
+        }
         for objects in found.values_mut() {
+            objects.dedup_by(|(name, _), (previous, _)| name == previous);
             objects.retain(|(name, _)| append.records(&publish::known_as(store, name.as_str())));
         }
         Ok(Begun { append, new: found })

@@ -1,14 +1,22 @@
 //! Decides which files a job with `--only-new` reads. A file is known by its source, its name within that, and its
-//! content. `moves` finds sources that have a new place, and `upstream` follows a source that is a table.
+//! `content`. `moves` finds sources that have a new place, `renames` finds single files that have, and `upstream` follows
+//! a source that is a table. `rebuild` and `unrecorded` refuse jobs that could lose or double rows.
 //!
 //! A [`Selection`] does no I/O. Its caller answers its questions, in this order:
 //!
 //! 1. Read the tables in [`Selection::possible_upstreams`], and pass each to [`Selection::add_upstream`].
 //! 2. Call [`Selection::find_moves`].
-//! 3. Read the files in [`Selection::undigested`], and call [`Selection::set_digest`] for each.
-//! 4. Call [`Selection::finish`].
+//! 3. Feed each of [`Selection::examiners`] its file, and call [`Selection::add_examined`].
+//! 4. Look up the files in [`Selection::unoffered`], and call [`Selection::set_len`] for each.
+//! 5. Call [`Selection::finish`].
 
+mod content;
+mod examiner;
 mod moves;
+mod reading;
+mod rebuild;
+mod renames;
+mod unrecorded;
 mod upstream;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +27,10 @@ use super::{Append, Changed, Choices, Table};
 use crate::error::Advice;
 use crate::mem::digest::Digest;
 use crate::output::commit::PartEntry;
+pub(super) use content::Content;
+pub use examiner::{Examined, Examiner};
 pub(super) use moves::check_alias;
+use unrecorded::Unrecorded;
 
 const REBUILD: Advice = Advice::Rebuild;
 
@@ -45,6 +56,10 @@ struct Offered {
     stamp: String,
     has_exact_time: bool,
     digest: Option<Digest>,
+    /// Its decompressed bytes.
+    content: Option<Content>,
+    /// The recorded contents that it begins with.
+    beginnings: Vec<Content>,
 }
 
 /// Why the rows of a recorded input are out of date.
@@ -64,9 +79,12 @@ pub struct Selection<'t> {
     ledger: Ledger,
     /// Whether `ledger` differs from the table's.
     is_revised: bool,
+    unrecorded: Unrecorded,
 
     sources: BTreeSet<String>,
     files: BTreeMap<String, Offered>,
+    /// The present lengths of recorded inputs that are not offered; `None` for those that are gone.
+    unoffered_lens: BTreeMap<String, Option<u64>>,
     /// The tables among the sources, by their folders.
     upstreams: BTreeMap<String, Table>,
     stale: BTreeMap<String, Stale>,
@@ -82,8 +100,10 @@ impl<'t> Selection<'t> {
             parts: table.map_or(&[], |table| &table.manifest.parts),
             ledger: table.map(|table| table.log.ledger.clone()).unwrap_or_default(),
             is_revised: false,
+            unrecorded: table.map_or(Unrecorded::Nothing, Unrecorded::of),
             sources,
             files: BTreeMap::new(),
+            unoffered_lens: BTreeMap::new(),
             upstreams: BTreeMap::new(),
             stale: BTreeMap::new(),
         };
@@ -93,7 +113,9 @@ impl<'t> Selection<'t> {
                 let folder = prefixes(&name).next().unwrap_or_default();
                 selection.sources.insert(folder.into());
             }
-            selection.files.insert(name, Offered { len, stamp: stamp(len, &version), has_exact_time, digest: None });
+            let stamp = stamp(len, &version);
+            let file = Offered { len, stamp, has_exact_time, digest: None, content: None, beginnings: Vec::new() };
+            selection.files.insert(name, file);
         }
         selection
     }
@@ -109,50 +131,25 @@ impl<'t> Selection<'t> {
         prefixes(name).find(|prefix| self.sources.contains(*prefix))
     }
 
-    /// The files whose content is needed: those that were touched, and new ones of up to `max_new_bytes` together.
-    pub fn undigested(&self, max_new_bytes: u64) -> Vec<String> {
-        let mut bytes_left = max_new_bytes;
-        let mut names = Vec::new();
-        for (name, file) in &self.files {
-            let known = self.ledger.inputs.get(name);
-            if known.is_some_and(|known| known.stamp == file.stamp) || self.is_upstream_part(name) {
-                continue;
-            }
-
-            let may_be_same = known.is_some_and(|known| known.digest.is_some() && known.len() == Some(file.len));
-            if may_be_same {
-                names.push(name.clone());
-            } else if file.len <= bytes_left {
-                bytes_left -= file.len;
-                names.push(name.clone());
-            }
-        }
-        names
-    }
-
-    /// Sets the digest of a file's bytes, as they are stored.
-    pub fn set_digest(&mut self, name: &str, digest: Digest) {
-        if let Some(file) = self.files.get_mut(name) {
-            file.digest = Some(digest);
-        }
-    }
-
     /// Starts the job. It must read the files for which [`Append::records`] is true.
     ///
     /// # Errors
     /// Fails, with the reason and a way out, if the job could double rows or keep wrong ones.
     pub fn finish(mut self) -> Result<Append, String> {
         if self.choices.rebuilds {
+            self.check_rebuild()?;
             self.forget(|_| true);
             self.ledger.upstreams.clear();
             self.is_revised = true;
         } else {
             self.settle_moves()?;
             self.follow_upstreams()?;
+            self.follow_renames()?;
             self.compare_files();
             if self.choices.replaces_partitions {
                 self.reread_all();
             } else {
+                self.settle_unrecorded()?;
                 self.redo_stale()?;
             }
         }
@@ -165,6 +162,9 @@ impl<'t> Selection<'t> {
             if let Some(digest) = file.digest {
                 self.append.digests.insert(name.clone(), digest);
             }
+            if let Some(content) = file.content {
+                self.append.contents.insert(name.clone(), content);
+            }
             inputs.insert(name, file.stamp);
         }
 
@@ -176,9 +176,13 @@ impl<'t> Selection<'t> {
         Ok(self.append)
     }
 
-    /// Starts a job that replaces partitions and records no inputs. If it reads a new file of a recorded source, nobody
+    /// Starts a job that records no inputs. If it reads a new file of a recorded source, nobody
     /// knows which rows of that file the table then has, so a later job must not simply add it.
     pub fn finish_unrecorded(mut self) -> Append {
+        if self.choices.replaces_partitions {
+            self.note_earlier(|_| true);
+        }
+
         let is_unclear = |name: &&String| {
             let has_known_source = self.source_of(name).is_some_and(|source| self.ledger.knows(source));
             has_known_source && !self.ledger.inputs.contains_key(*name)
@@ -189,7 +193,9 @@ impl<'t> Selection<'t> {
         }
 
         for name in unclear {
-            self.ledger.inputs.insert(name, Known { stamp: PARTLY_READ.into(), digest: None, batch: UNTRACED });
+            self.ledger
+                .inputs
+                .insert(name, Known { stamp: PARTLY_READ.into(), digest: None, content: None, batch: UNTRACED });
         }
         self.append.revision = Some(self.ledger);
         self.append
@@ -206,13 +212,11 @@ impl<'t> Selection<'t> {
             }
 
             let is_partly_read = known.stamp == PARTLY_READ;
-            let has_same_digest = known.digest.is_some() && known.digest == file.digest;
-            let is_same = !is_partly_read && (is_immutable || has_same_digest);
-            if !is_same && known.len() == Some(0) {
+            let is_same = !is_partly_read && (is_immutable || file.is_same_as(known));
+            if !is_same && known.is_empty() {
                 were_empty.insert(name.clone());
             } else if is_same || self.choices.changed == Some(Changed::Accept) {
-                known.stamp.clone_from(&file.stamp);
-                known.digest = file.digest;
+                known.describe(file);
                 self.is_revised = true;
             } else {
                 self.stale.insert(name.clone(), Stale::Changed(changed_file(name, known)));
@@ -231,28 +235,38 @@ impl<'t> Selection<'t> {
                 && file.stamp == known.stamp
             {
                 file.digest = known.digest;
+                file.content = known.content;
             }
         }
         batches
     }
 
-    /// Lets a job that replaces partitions read all of its files.
-    fn reread_all(&mut self) {
-        let names: BTreeSet<String> = self.files.keys().chain(self.stale.keys()).cloned().collect();
-        let mut corrected = BTreeMap::new();
+    /// Notes the batches of the chosen files that are recorded and offered, and which of them have a changed input.
+    fn note_earlier(&mut self, is_chosen: impl Fn(&str) -> bool) {
+        for name in self.files.keys().filter(|name| is_chosen(name)) {
+            if let Some(known) = self.ledger.inputs.get(name) {
+                self.append.earlier.insert(name.clone(), known.batch);
+            }
+        }
+
         for (name, stale) in &self.stale {
             if let Stale::Changed(_) = stale
                 && let Some(known) = self.ledger.inputs.get(name)
                 && known.batch != UNTRACED
             {
-                corrected.insert(known.batch, name.clone());
+                self.append.corrected.insert(known.batch, name.clone());
             }
         }
+    }
+
+    /// Lets a job that replaces partitions read all of its files.
+    fn reread_all(&mut self) {
+        let names: BTreeSet<String> = self.files.keys().chain(self.stale.keys()).cloned().collect();
+        self.note_earlier(|_| true);
 
         self.append.reread = self.forget(|name| names.contains(name));
         let partly_read = self.ledger.traced_batches();
-        corrected.retain(|batch, _| !partly_read.contains(batch));
-        self.append.corrected = corrected;
+        self.append.corrected.retain(|batch, _| !partly_read.contains(batch));
     }
 
     /// Lets the job replace the batches of all stale inputs.
@@ -277,10 +291,10 @@ impl<'t> Selection<'t> {
         let mut members = BTreeSet::new();
         for (name, known) in &self.ledger.inputs {
             let Some(cause) = batches.get(&known.batch) else { continue };
-            let is_needed = known.len() != Some(0) && !self.stale.contains_key(name);
+            let is_needed = !known.is_empty() && !self.stale.contains_key(name);
             if is_needed && !self.files.contains_key(name) {
                 return Err(format!(
-                    "the rows of its input {cause} share their parts with those of {name}, which is not among the inputs; \
+                    "it cannot tell the rows of its input {cause} from those of {name}, which is not among the inputs; \
                      bring that file back, or {REBUILD}"
                 ));
             }
@@ -288,6 +302,7 @@ impl<'t> Selection<'t> {
         }
 
         if !members.is_empty() {
+            self.note_earlier(|name| members.contains(name));
             self.append.removal = Removal::Batches(self.forget(|name| members.contains(name)));
         }
         Ok(())
@@ -342,7 +357,7 @@ fn prefixes(name: &str) -> impl Iterator<Item = &str> {
 fn changed_file(name: &str, known: &Known) -> String {
     if known.stamp == PARTLY_READ {
         return format!(
-            "a job has replaced partitions with rows of {name}, and has not recorded that file; {}",
+            "a job has written rows of {name}, and has not recorded that file; {}",
             Advice::SettlePartlyRead
         );
     }

@@ -1,7 +1,7 @@
 //! Follows a source that is a table by its commits. Its parts never change, but its commits remove them.
 //!
-//! If it has merged parts that were all read, the merged ones count as read too. Any other removal makes the rows that
-//! came from those parts stale.
+//! If it has merged parts that were all read, the merged ones count as read too. So does a part that was only
+//! rewritten with new columns. Any other removal makes the rows that came from those parts stale.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use super::{Selection, Stale, prefixes};
 use crate::error::Advice;
 use crate::output::table::history::Record;
 use crate::output::table::ledger::{Known, PARTLY_READ, UNTRACED};
-use crate::output::table::listed::{folder_of, is_versioned, version_of};
+use crate::output::table::listed::{is_versioned, partition_of, version_of};
 use crate::output::table::{Action, Changed, Table};
 
 /// The parts of one partition that a commit has removed and added, by their full names.
@@ -101,12 +101,19 @@ impl Selection<'_> {
             self.is_revised |= self.ledger.inputs.remove(&format!("{folder}{part}")).is_some();
         }
 
-        let mut exchanges: BTreeMap<&str, Exchange> = BTreeMap::new();
+        for (old, new) in record.renames() {
+            if let Some(known) = self.ledger.inputs.remove(&format!("{folder}{old}")) {
+                self.ledger.inputs.insert(format!("{folder}{new}"), known);
+                self.is_revised = true;
+            }
+        }
+
+        let mut exchanges: BTreeMap<_, Exchange> = BTreeMap::new();
         for part in &record.removed {
-            exchanges.entry(folder_of(part)).or_default().removed.push(format!("{folder}{part}"));
+            exchanges.entry(partition_of(part)).or_default().removed.push(format!("{folder}{part}"));
         }
         for part in added {
-            if let Some(exchange) = exchanges.get_mut(folder_of(part)) {
+            if let Some(exchange) = exchanges.get_mut(&*partition_of(part)) {
                 exchange.added.push(format!("{folder}{part}"));
             }
         }
@@ -145,7 +152,7 @@ impl Selection<'_> {
 
         let batch = batches.first().copied().unwrap_or(UNTRACED);
         for name in added {
-            self.ledger.inputs.insert(name, Known { stamp: String::new(), digest: None, batch });
+            self.ledger.inputs.insert(name, Known { stamp: String::new(), digest: None, content: None, batch });
         }
         self.is_revised = true;
         batches
@@ -155,7 +162,8 @@ impl Selection<'_> {
     fn check_listing(&self) -> Result<(), String> {
         for (folder, table) in &self.upstreams {
             let history = table.log.history.iter();
-            let mut removed = history.flat_map(|record| record.removed.iter().chain(&record.removed_empty));
+            let mut removed =
+                history.flat_map(|record| record.removed.iter().chain(&record.removed_empty).chain(&record.renamed));
             if removed.any(|part| self.files.contains_key(&format!("{folder}{part}"))) {
                 let table = folder.trim_end_matches('/');
                 return Err(format!("another job has changed its input {table} meanwhile; run this job again"));
@@ -189,13 +197,14 @@ impl Selection<'_> {
     }
 }
 
-/// The parts that each commit has added, as far as the table still has or remembers them.
+/// The parts that each commit has added, as far as the table still has or remembers them. Renamed parts are not new.
 fn parts_by_version(table: &Table) -> BTreeMap<u64, Vec<&str>> {
     let present = table.manifest.parts.iter().filter(|part| part.summary.records > 0).map(|part| &part.name);
-    let removed = table.log.history.iter().flat_map(|record| &record.removed);
+    let removed = table.log.history.iter().flat_map(|record| record.removed.iter().chain(&record.renamed));
+    let copies: BTreeSet<String> = table.log.history.iter().flat_map(Record::renames).map(|(_, new)| new).collect();
 
     let mut parts: BTreeMap<u64, Vec<&str>> = BTreeMap::new();
-    for name in present.chain(removed) {
+    for name in present.chain(removed).filter(|name| !copies.contains(*name)) {
         if let Some(version) = version_of(name) {
             parts.entry(version).or_default().push(name);
         }

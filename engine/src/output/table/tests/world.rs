@@ -6,7 +6,9 @@ use crate::mem::digest::Digest;
 use crate::output::PartSummary;
 use crate::output::commit::{Manifest, PartEntry};
 use crate::output::table::listed::folder_of;
-use crate::output::table::{Addition, Append, Care, Choices, File, Schema, Selection, Table};
+use crate::output::table::{
+    Addition, Append, Care, Choices, File, Original, Origins, Rewrite, Schema, Selection, Table,
+};
 
 pub(super) type Row = (u8, u32);
 
@@ -17,6 +19,8 @@ pub(super) struct World {
     /// The `_SUCCESS` of each table.
     manifests: BTreeMap<String, Vec<u8>>,
     clock: u64,
+    /// Whether jobs mix the rows of their inputs, as a sort does, and so report no origins.
+    pub(super) mixes: bool,
 }
 
 /// A job that has read its inputs, and has not committed.
@@ -24,6 +28,11 @@ pub(super) struct Job {
     table: String,
     pub(super) append: Append,
     rows: Vec<Row>,
+    origins: Option<Origins>,
+}
+
+fn part_of(day: u8) -> String {
+    format!("day={day}/part-00000.jsonl")
 }
 
 impl World {
@@ -79,7 +88,8 @@ impl World {
             File { len: rows.len() as u64, version: time.to_string(), has_exact_time: true, name }
         };
         let files = self.names(source).into_iter().map(file).collect();
-        Selection::new(table, choices, BTreeSet::from([source.into()]), files)
+        let folder = if source.ends_with('/') { Some(source.into()) } else { None };
+        Selection::new(table, choices, BTreeSet::from_iter(folder), files)
     }
 
     /// Begins a job with `--only-new`.
@@ -97,9 +107,39 @@ impl World {
             selection.set_digest(&name, Digest::of(format!("{:?}", self.files[&name].0).as_bytes()));
         }
 
+        for name in selection.unoffered() {
+            let len = self.files.get(&name).map(|(rows, _)| rows.len() as u64);
+            selection.set_len(name, len);
+        }
+
         let append = selection.finish()?;
-        let rows = self.read(self.names(source).into_iter().filter(|name| append.records(name)));
-        Ok(Job { table: folder.into(), append, rows })
+        let inputs: Vec<String> = self.names(source).into_iter().filter(|name| append.records(name)).collect();
+        let origins = if self.mixes { None } else { Some(self.origins_of(&inputs)) };
+        Ok(Job { table: folder.into(), append, rows: self.read(inputs), origins })
+    }
+
+    /// The report of a task that copies these inputs.
+    fn origins_of(&self, inputs: &[String]) -> Origins {
+        let mut origins = Origins::default();
+        for (group, name) in (0..).zip(inputs) {
+            origins.groups.push(vec![name.clone()]);
+            for (day, _) in self.read([name.clone()]) {
+                origins.parts.entry(part_of(day)).or_default().push(group, 1);
+            }
+        }
+        origins
+    }
+
+    /// Writes a file that a commit to the table in `folder` rewrites.
+    fn rewrite(&mut self, folder: &str, rewrite: &Rewrite) -> PartSummary {
+        let Original::InTable(original) = &rewrite.original else { panic!("JSON has no columns to change") };
+        let rows = self.read([format!("{folder}{original}")]);
+        let lines: Vec<String> = rows.iter().map(|(day, number)| format!("[{day},{number}]\n")).collect();
+        let (bytes, summary) = rewrite.of_bytes(lines.concat().into_bytes()).unwrap();
+
+        let kept: Vec<Row> = serde_json::Deserializer::from_slice(&bytes).into_iter().map(Result::unwrap).collect();
+        self.write(&format!("{folder}{}", rewrite.name), &kept);
+        summary
     }
 
     pub(super) fn begin_care(&self, folder: &str, care: &Care) -> Result<Job, String> {
@@ -107,12 +147,12 @@ impl World {
         let sizes = names.iter().map(|name| (&name[folder.len()..], 1)).collect();
         let append = care.begin(self.table(folder).as_ref(), &sizes, &Choices::default())?;
         let rows = self.read(names.iter().filter(|name| append.merges(&name[folder.len()..])).cloned());
-        Ok(Job { table: folder.into(), append, rows })
+        Ok(Job { table: folder.into(), append, rows, origins: None })
     }
 
     /// A job that writes these rows, whatever it has read.
     pub(super) fn job(folder: &str, append: Append, rows: &[Row]) -> Job {
-        Job { table: folder.into(), append, rows: rows.to_vec() }
+        Job { table: folder.into(), append, rows: rows.to_vec(), origins: None }
     }
 
     /// Writes one part for each day, commits them, and deletes the garbage.
@@ -135,7 +175,14 @@ impl World {
         let id = self.clock.to_string();
         let folder = &job.table;
         let table = self.table(folder).unwrap_or_else(|| Table::from_bytes(&Table::empty()).unwrap());
-        let commit = table.commit(&Addition::from_output(&job.append, &id, &manifest, Schema::default(), [])?)?;
+        let mut addition = Addition::from_output(&job.append, &id, &manifest, Schema::default(), [])?;
+        if let Some(origins) = &job.origins {
+            addition.add_origins(&serde_json::to_vec(origins).unwrap());
+        }
+
+        let mut commit = table.commit(&addition)?;
+        let summaries: Vec<_> = commit.rewrites.iter().map(|rewrite| self.rewrite(folder, rewrite)).collect();
+        commit.complete(&summaries)?;
 
         for (_, name) in &commit.parts {
             self.write(&format!("{folder}{name}"), &days[folder_of(name)]);
@@ -160,9 +207,18 @@ impl World {
 
     /// Commits as an earlier release does, which drops all that it does not know from the manifest.
     pub(super) fn forget_new_fields(&mut self, folder: &str) {
+        self.keep_fields(folder, |name| ["version", "columns", "jobs", "inputs"].contains(&name));
+    }
+
+    /// Commits as a release does that knows batches, but no ranges.
+    pub(super) fn forget_ranges(&mut self, folder: &str) {
+        self.keep_fields(folder, |name| !["ranges", "input_batches"].contains(&name));
+    }
+
+    fn keep_fields(&mut self, folder: &str, is_known: impl Fn(&str) -> bool) {
         let mut manifest: serde_json::Value = serde_json::from_slice(&self.manifests[folder]).unwrap();
         let log = manifest["table"].as_object_mut().unwrap();
-        log.retain(|name, _| ["version", "columns", "jobs", "inputs"].contains(&name.as_str()));
+        log.retain(|name, _| is_known(name));
         self.manifests.insert(folder.into(), manifest.to_string().into_bytes());
     }
 }

@@ -1,6 +1,6 @@
 //! What happens to a table over the years. `logs` feeds `sales`, and that feeds `next`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
 
@@ -61,24 +61,83 @@ fn a_corrected_file_is_refused_accepted_or_redone() {
     assert_eq!(last_action(&world, SALES), (Action::Redo, 1), "the other night stays");
 }
 
+/// One night with two files. The second has a late row for day 1.
+fn one_night(mixes: bool) -> World {
+    let mut world = World::default();
+    world.mixes = mixes;
+    world.write("/p/logs/1", &[(1, 1), (1, 2)]);
+    world.write("/p/logs/2", &[(2, 3), (1, 4)]);
+    world.run(LOGS, SALES, &plain()).unwrap();
+    world
+}
+
 #[test]
-fn a_redo_needs_all_files_whose_rows_it_removes() {
+fn a_redo_needs_only_its_own_file_even_after_a_compaction() {
     let mut world = two_nights();
+    let append = crate::output::table::Append::new(world.table(SALES).as_ref(), false);
+    world.commit(&World::job(SALES, append, &[(1, 7)])).unwrap();
     world.take_care(SALES, &COMPACT).unwrap();
+
+    world.files.remove("/p/logs/2");
+    world.write("/p/logs/1", &[(1, 10)]);
+    world.run(LOGS, SALES, &changed(Changed::Redo)).unwrap();
+    assert_eq!(world.rows(SALES), [(1, 2), (1, 7), (1, 10)]);
+
+    let commit = world.table(SALES).unwrap().state().commits.pop().unwrap();
+    assert_eq!((commit.inputs, commit.added_rows, commit.removed_rows), (1, 1, 1));
+}
+
+#[test]
+fn a_redo_needs_the_files_whose_rows_were_mixed_with_its_own() {
+    let mut world = one_night(true);
     world.files.remove("/p/logs/2");
     world.write("/p/logs/1", &[(1, 10)]);
     assert_refused(world.run(LOGS, SALES, &changed(Changed::Redo)), "/p/logs/2, which is not among the inputs");
 }
 
 #[test]
-fn a_redo_never_removes_rows_that_no_recorded_file_has() {
-    let mut world = two_nights();
-    let append = crate::output::table::Append::new(world.table(SALES).as_ref(), false);
-    world.commit(&World::job(SALES, append, &[(1, 7)])).unwrap();
-    world.take_care(SALES, &COMPACT).unwrap();
-
+fn ranges_that_an_earlier_release_has_dropped_are_not_redone() {
+    let mut world = one_night(false);
+    world.forget_ranges(SALES);
     world.write("/p/logs/1", &[(1, 10)]);
     assert_refused(world.run(LOGS, SALES, &changed(Changed::Redo)), "--overwrite and --only-new");
+}
+
+#[test]
+fn a_file_that_has_lost_all_rows_is_redone_only_if_that_is_meant() {
+    let mut world = one_night(false);
+    world.write("/p/logs/1", &[]);
+    assert_refused(world.run(LOGS, SALES, &changed(Changed::Redo)), "--allow-empty");
+
+    world.run(LOGS, SALES, &Choices { allows_empty: true, ..changed(Changed::Redo) }).unwrap();
+    assert_eq!(world.rows(SALES), [(1, 4), (2, 3)]);
+}
+
+#[test]
+fn a_late_row_does_not_replace_its_day() {
+    let replacing = Choices { replaces_partitions: true, ..plain() };
+    let mut world = one_night(false);
+    world.run("/p/logs/2", SALES, &replacing).unwrap();
+    assert_eq!(world.rows(SALES), world.rows(LOGS));
+
+    let append = world.offer("/p/logs/2", world.table(SALES).as_ref(), &replacing).finish_unrecorded();
+    assert_refused(world.commit(&World::job(SALES, append, &world.rows("/p/logs/2"))), "added with /p/logs/1");
+    assert_refused(one_night(true).run("/p/logs/2", SALES, &replacing), "added with /p/logs/1");
+}
+
+#[test]
+fn an_input_is_dropped_only_with_those_that_share_its_rows() {
+    let drop_inputs = |paths: &[&str]| Care::DropInputs(paths.iter().map(ToString::to_string).collect());
+    let mut world = one_night(false);
+    assert_refused(world.take_care(SALES, &drop_inputs(&["s/1"])), "it has no input 's/1'");
+    world.take_care(SALES, &drop_inputs(&["logs/1"])).unwrap();
+    world.run(LOGS, SALES, &plain()).unwrap();
+    assert_eq!(world.rows(SALES), [(1, 4), (2, 3)]);
+
+    let mut world = one_night(true);
+    assert_refused(world.take_care(SALES, &drop_inputs(&["1"])), "from those of /p/logs/2");
+    world.take_care(SALES, &drop_inputs(&["1", "/p/logs/2"])).unwrap();
+    assert!(world.rows(SALES).is_empty());
 }
 
 #[test]
@@ -95,10 +154,11 @@ fn a_new_file_that_a_replacement_has_read_is_not_added_again() {
 }
 
 #[test]
-fn a_day_is_not_rebuilt_from_some_of_its_nights() {
+fn a_new_file_does_not_replace_a_day_that_has_rows_of_other_files() {
     let mut world = two_nights();
     let replacing = Choices { replaces_partitions: true, ..plain() };
     world.files.remove("/p/logs/1");
+    world.write("/p/logs/3", &[(1, 3)]);
     assert_refused(world.run(LOGS, SALES, &replacing), "which were added with /p/logs/1");
 }
 
@@ -195,6 +255,10 @@ enum Step {
     /// Writes a file, new or not, with rows of these days.
     Write(u8, Vec<u8>),
     Touch(u8),
+    /// Deletes a file after a night has added it.
+    Delete(u8),
+    /// Reads a file again, and replaces the partitions that it has rows for.
+    Replace(u8),
     Relocate {
         is_copy: bool,
     },
@@ -226,6 +290,8 @@ fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         6 => (0..12_u8, prop::collection::vec(0..4_u8, 0..3)).prop_map(|(file, days)| Step::Write(file, days)),
         1 => (0..12_u8).prop_map(Step::Touch),
+        3 => (0..12_u8).prop_map(Step::Delete),
+        2 => (0..12_u8).prop_map(Step::Replace),
         1 => any::<bool>().prop_map(|is_copy| Step::Relocate { is_copy }),
         12 => (work, prop_oneof![Just(0), 0..4_usize]).prop_map(|(work, delay)| Step::Begin(work, delay)),
     ]
@@ -238,6 +304,8 @@ struct Owner {
     home: usize,
     rows_written: u32,
     dropped: BTreeSet<u8>,
+    /// The rows of the files that were deleted.
+    deleted: BTreeMap<u8, Vec<Row>>,
     /// The jobs that have begun, each with the number of steps until it commits.
     running: Vec<(usize, Work, Job)>,
 }
@@ -247,9 +315,19 @@ impl Owner {
         format!("/{}/{name}", self.home)
     }
 
+    fn choices() -> Choices {
+        Choices { moved: Some(true), dropped: Some(Dropped::Skip), allows_empty: true, ..changed(Changed::Redo) }
+    }
+
+    /// Cancels the running jobs, and adds all files as they are now.
+    fn catch_up(&mut self) {
+        self.running.clear();
+        self.world.commit(&self.begin(Work::Night).unwrap()).unwrap();
+    }
+
     fn begin(&self, work: Work) -> Result<Job, String> {
         let [logs, sales, next] = ["logs/", "sales/", "next/"].map(|name| self.path(name));
-        let choices = Choices { moved: Some(true), dropped: Some(Dropped::Skip), ..changed(Changed::Redo) };
+        let choices = Self::choices();
         match work {
             Work::Night => self.world.begin(&logs, &sales, &choices),
             Work::Follow => self.world.begin(&sales, &next, &changed(Changed::Redo)),
@@ -267,6 +345,7 @@ impl Owner {
                 let rows: Vec<Row> = days.iter().copied().zip(self.rows_written..).collect();
                 self.rows_written += rows.len() as u32;
                 self.world.write(&self.path(&format!("logs/{file}")), &rows);
+                self.deleted.remove(file);
             }
             Step::Touch(file) => {
                 let name = self.path(&format!("logs/{file}"));
@@ -274,11 +353,24 @@ impl Owner {
                     self.world.write(&name, &rows);
                 }
             }
+            // Rows that were mixed need all of their files.
+            Step::Delete(_) | Step::Replace(_) if self.world.mixes => {}
+            Step::Delete(file) => {
+                self.catch_up();
+                if let Some((rows, _)) = self.world.files.remove(&self.path(&format!("logs/{file}"))) {
+                    self.deleted.insert(*file, rows);
+                }
+            }
+            Step::Replace(file) => {
+                self.catch_up();
+                let replacing = Choices { replaces_partitions: true, ..Self::choices() };
+                self.world.run(&self.path(&format!("logs/{file}")), &self.path("sales/"), &replacing).unwrap();
+            }
+            Step::Begin(Work::Rebuild, _) if !self.deleted.is_empty() => {}
             Step::Relocate { is_copy } => {
                 // A move is recognised by a file that has not changed since the last night.
-                self.running.clear();
                 self.world.write(&self.path("logs/unchanged"), &[(9, u32::MAX)]);
-                self.world.commit(&self.begin(Work::Night).unwrap()).unwrap();
+                self.catch_up();
 
                 let old = self.path("");
                 self.home += 1;
@@ -315,6 +407,8 @@ impl Owner {
         }
 
         let mut expected = self.world.rows(&self.path("logs/"));
+        expected.extend(self.deleted.values().flatten());
+        expected.sort_unstable();
         expected.retain(|(day, _)| !self.dropped.contains(day));
         assert_eq!(owner.world.rows(&self.path("sales/")), expected);
         assert_eq!(owner.world.rows(&self.path("next/")), expected);
@@ -325,8 +419,12 @@ proptest! {
     #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
     #[test]
-    fn both_tables_hold_what_one_job_over_all_inputs_gives(steps in prop::collection::vec(step(), 1..40)) {
+    fn both_tables_hold_what_one_job_over_all_inputs_gives(
+        steps in prop::collection::vec(step(), 1..40),
+        mixes in prop::bool::weighted(0.3),
+    ) {
         let mut owner = Owner::default();
+        owner.world.mixes = mixes;
         for step in &steps {
             owner.take(step);
             owner.check();
