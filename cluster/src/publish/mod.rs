@@ -17,8 +17,8 @@ use gristmill_engine::knob;
 
 use crate::store::{self, Error, Kind, Meta, Name, PUBLISHING, Publish, Store, Version, content, list_all};
 pub(crate) use append::refused;
-pub use append::{append, table};
 pub(crate) use append::{Work, append_with};
+pub use append::{append, table};
 use gristmill_engine::mem::digest::{Digest, Digester};
 use gristmill_engine::output::commit::{Manifest, SUCCESS};
 use gristmill_engine::output::table::Table;

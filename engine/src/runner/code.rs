@@ -322,9 +322,18 @@ impl<'c> UserCodeRun<'c> {
 
     /// Whether the output is split into a folder per key. A task that is rerun for debugging writes an ordinary part
     /// instead.
-    fn splits_by_key(&self) -> bool {
+    pub(super) fn splits_by_key(&self) -> bool {
         let is_debug_rerun = self.is_task && self.task_info.keep;
         self.job.splits_by_key && !is_debug_rerun
+    }
+
+    /// Begins to divide the lines of a part by their keys.
+    pub(super) fn by_key(&self) -> ByKey<'_> {
+        let separator = match &self.job.shape {
+            Shape::Text(text) => &text.written.separator[..],
+            Shape::Packed => b"\t",
+        };
+        ByKey::new(separator, &**self.scratch, self.memory_per_thread())
     }
 
     /// Runs all of `input` through the code of a stage. Returns its output and its counters.
@@ -374,12 +383,9 @@ impl<'c> UserCodeRun<'c> {
         let failed = |e| write_error(store, part, e);
         let mut count = 0;
         if self.splits_by_key() {
-            let separator = match &self.job.shape {
-                Shape::Text(text) => &text.written.separator[..],
-                Shape::Packed => b"\t",
-            };
-            let mut by_key = ByKey::new(separator, &**self.scratch, self.memory_per_thread());
-            self.output_lines(written, written_by, |lines| by_key.push(lines))?;
+            let mut by_key = self.by_key();
+            let group = 0;
+            self.output_lines(written, written_by, |lines| by_key.push(lines, group))?;
             by_key.write(self.task_info.number + part as u32, self.options.compress, self.files)?;
         } else {
             count = self.output_lines(written, written_by, |lines| out.append(lines).map_err(failed))?;
@@ -402,7 +408,7 @@ impl<'c> UserCodeRun<'c> {
     }
 
     /// Passes lines to `take` in the format of the output, and returns their number.
-    fn output_lines(
+    pub(super) fn output_lines(
         &self,
         written: &Spool,
         written_by: Option<Stage>,

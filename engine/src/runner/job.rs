@@ -459,7 +459,7 @@ impl Job for RunnerJob {
     }
 
     fn trace_inputs(&mut self) {
-        self.traces_inputs = self.reduces == Reduces::None && !self.splits_by_key && !self.reads_records;
+        self.traces_inputs = self.reduces == Reduces::None && !self.reads_records;
     }
 
     fn attempts(&self) -> Option<u32> {

@@ -60,7 +60,15 @@ pub(super) struct Mapped<'m> {
 impl<'m> Mapped<'m> {
     pub(super) fn new(code: &'m UserCodeRun<'m>, input: &'m dyn Splits) -> Self {
         let intake = Mutex::new(Intake::Empty);
-        Self { code, input, bad: Mutex::default(), seen: Mutex::default(), intake, file_ends: Mutex::default(), sorting: Mutex::default() }
+        Self {
+            code,
+            input,
+            bad: Mutex::default(),
+            seen: Mutex::default(),
+            intake,
+            file_ends: Mutex::default(),
+            sorting: Mutex::default(),
+        }
     }
 
     /// What the splits that were mapped have had.
