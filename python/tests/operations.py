@@ -281,7 +281,8 @@ OF_ROWS = {
     "reused rows": Operation(lambda d, _: d.flat_map(in_one_dictionary), lambda x, _: [(k, v + step) for k, v in x for step in range(2)]),
     "yielded batches": Operation(lambda d, _: d.map_batches(in_halves, format="numpy", size=7), lambda x, _: x),
     "skipping with_column": Operation(
-        lambda d, f: d.with_column("v", f(checked_third), on_error="skip"), lambda x, _: [(k, v % 3) for k, v in x if v % 11]
+        lambda d, f: d.with_column("v", f(checked_third), on_error="skip", max_failures=1),
+        lambda x, _: [(k, v % 3) for k, v in x if v % 11],
     ),
     "drop": Operation(lambda d, f: d.with_column("w", f(lambda row: [row["v"] % 3])).filter(f(lambda row: row["w"][0])).drop("w"), thirds),
     "rename": Operation(lambda d, _: d.rename({"k": "v", "v": "k"}).select("k", "v"), lambda x, _: [(v, k) for k, v in x]),

@@ -286,6 +286,8 @@ def run(program: Program, folder: str, output: str) -> list[Seen]:
             options = {**dict(what.options), **({"size": 7} if what.method == "map_batches" else {})}
             options = {name: value for name, value in options.items() if name != "keep" or what.style == "class"}
             options.update({"version": f"{what} {number}"} if "version" in options else {})
+            # The few records that reach a function may all be ones on which it fails.
+            options.update({"max_failures": 1} if what.fails and "on_error" in options else {})
             datasets.append(getattr(data, what.method)(what._replace(changes=changes).built(f"d{number}"), **options))
         elif inputs:
             # `cache` marks the Dataset itself, which others may read too.

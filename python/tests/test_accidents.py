@@ -21,6 +21,7 @@ import pyarrow.dataset
 import pyarrow.parquet
 import pytest
 from conftest import PLACES, PROGRAM, choose, command, succeeds
+from test_nights import bucket, needs_minio
 
 ROWS = [{"n": 1}, {"n": 2}]
 NO_ROWS = pa.table({"n": pa.array([], pa.int64())})
@@ -178,6 +179,18 @@ def test_the_user_can_say_that_empty_is_meant(place: str, only_new: bool) -> Non
     assert write() == 0, "no rows are at stake"
 
 
+@pytest.mark.slow
+@needs_minio
+def test_an_empty_input_replaces_no_rows_in_a_bucket(monkeypatch: pytest.MonkeyPatch) -> None:
+    with bucket(monkeypatch):
+        run = ["run", "wordcount", "-", "-qo", "s3://lake/out", "--overwrite"]
+        succeeds(*run, input="rye")
+        assert command(*run).returncode == 3
+        assert succeeds("cat", "s3://lake/out") == "rye\t1\n"
+        succeeds(*run, "--allow-empty")
+        succeeds(*run)
+
+
 def test_a_blank_line_replaces_no_partition() -> None:
     def write(text: bytes) -> None:
         rows = gm.read_text(file("in", text)).map(lambda line: {"day": 1, "line": line})
@@ -198,7 +211,7 @@ def test_a_job_that_can_read_no_record_fails(where: str, request: pytest.Fixture
 
     with choose(where, request, skip_bad_records=9):
         rows = gm.read_json("ann/unreadable/in")
-        with pytest.raises(gm.DataError, match="all records of the input were skipped"):
+        with pytest.raises(gm.DataError, match="all records of an input or a step were skipped"):
             rows.write_json("ann/unreadable/out")
         assert rows.limit(5).write_json("ann/unreadable/out", allow_empty=True).bad_records == 3
 
@@ -222,11 +235,12 @@ def test_the_command_line_keeps_an_output_too(app: list[str]) -> None:
     assert "rye" not in succeeds("cat", "outputs/out")
 
 
-def test_a_job_file_that_skips_every_record_fails() -> None:
-    file("job.py", b"def map(key, line):\n    yield int(line), 1\n")
+@pytest.mark.parametrize("steps", [b"", b"steps = [step(map=lambda *pair: [pair]), step(map=map)]"])
+def test_a_job_file_that_skips_every_record_fails(steps: bytes) -> None:
+    file("job.py", b"def map(key, line):\n    yield int(line), 1\n" + steps)
     run = ["run", "python", "job.py", "in", "--skip-bad-records=9"]
     file("in", b"rye\n\noats\n")
-    assert "all records of the input were skipped" in command(*run).stderr
+    assert "all records of an input or a step were skipped" in command(*run).stderr
     file("in", b"rye\n\n7\n")
     assert succeeds(*run) == "7\t1\n"
 
@@ -294,7 +308,14 @@ def inbox() -> Iterator[Inbox]:
 
 
 @pytest.mark.parametrize("where", PLACES)
-@pytest.mark.parametrize("options", [{"stateful": False, "keep": True}, {"stateful": False, "concurrency": 4}, {"stateful": True}])
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"stateful": False, "keep": True},
+        pytest.param({"stateful": False, "concurrency": 4}, marks=pytest.mark.slow),
+        pytest.param({"stateful": True}, marks=pytest.mark.slow),
+    ],
+)
 def test_each_instance_is_closed_before_the_output_is_published(
     where: str, options: dict[str, Any], inbox: Inbox, request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:

@@ -314,7 +314,7 @@ def test_what_may_give_another_result_is_not_reused() -> None:
     with gm.local(checkpoint="kept"):
         draws = gm.from_list([0]).map(lambda _: random.random())
         assert draws.collect() != draws.collect()
-        naps = [gm.from_list([0.3]).map(time.sleep, timeout=seconds, on_error="skip").count() for seconds in (0.01, 100)]
+        naps = [gm.from_list([0.3]).map(time.sleep, timeout=seconds, on_error="skip", max_failures=1).count() for seconds in (0.01, 100)]
     assert naps == [0, 1]
 
 

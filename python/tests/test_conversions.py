@@ -51,7 +51,7 @@ def parquet(**columns: Any) -> gm.Dataset[Any]:
 
 
 def written(data: gm.Dataset[Any]) -> pa.Table:
-    data.write_parquet("out", overwrite=True)
+    data.write_parquet("out", overwrite=True, allow_empty=True)
     return pq.read_table("out")
 
 

@@ -83,8 +83,8 @@ def test_a_skipped_record_keeps_a_column_that_other_files_lack() -> None:
     os.mkdir("in")
     pq.write_table(pa.table({"size": [0], "new": ["yes"]}), "in/1.parquet")
     pq.write_table(pa.table({"size": [0]}), "in/2.parquet")
-    data = gm.read_parquet("in").with_column("inverse", lambda row: 1 / row["size"], on_error="skip")
-    whole = gm.read_parquet("in").with_column("inverse", lambda row: 1 / dict(row)["size"], on_error="skip")
+    data = gm.read_parquet("in").with_column("inverse", lambda row: 1 / row["size"], on_error="skip", max_failures=1)
+    whole = gm.read_parquet("in").with_column("inverse", lambda row: 1 / dict(row)["size"], on_error="skip", max_failures=1)
     assert skipped_in(written(data)) == skipped_in(written(whole))
 
 

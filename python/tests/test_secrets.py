@@ -68,7 +68,7 @@ def test_a_value_that_code_prints_raises_or_skips_is_stored_nowhere(home: Path, 
     with connect(secrets="KEY"):
         with pytest.raises(ValueError, match=r"^\*+ is refused") as raised:
             gm.from_list([0]).map(leak).count()
-        skipped = gm.from_list([0]).map(leak, on_error="skip").write_json("ann/skipped").skipped.collect()
+        skipped = gm.from_list([0]).map(leak, on_error="skip", max_failures=1).write_json("ann/skipped").skipped.collect()
     with connect(secrets="KEY", checkpoint="ann/counted"):
         gm.from_list([0]).map(lambda _: gm.counter("calls", os.environ["KEY"]), retries=1).count()
     told = "".join([*traceback.format_exception(raised.type, raised.value, raised.tb), *capfd.readouterr(), repr(skipped)])
@@ -119,7 +119,7 @@ def test_no_part_of_a_value_survives_in_a_truncated_text_or_a_heavy_key(home: Pa
         raise ValueError
 
     with connect(secrets="KEY"):
-        assert gm.from_list([200]).map(cut_at).map(leak, on_error="skip").write_json("ann/cut").bad_records == 1
+        assert gm.from_list([200]).map(cut_at).map(leak, on_error="skip", max_failures=1).write_json("ann/cut").bad_records == 1
         texts = gm.from_list([0, 60] * 4, parts=2).map(cut_at)
         for shuffled in (texts.distinct(), texts.sort_by(str, reverse=True), texts.map(lambda text: (text, 1)).group_by_key()):
             result = shuffled.map(len).write_text("ann/lengths", overwrite=True)

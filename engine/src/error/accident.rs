@@ -14,8 +14,8 @@ pub enum Accident {
         /// The error of one call.
         example: String,
     },
-    /// The input has only bad records.
-    #[error("all records of the input were skipped as bad, so the job has no result")]
+    /// The job, or one of its steps, has read only bad records.
+    #[error("all records of an input or a step were skipped as bad, so the job has no result")]
     Unreadable,
     /// An input has no records, and the result would replace rows.
     #[error("an input has no records, so the job does not replace the rows that its output has")]

@@ -222,7 +222,8 @@ fn an_empty_input_replaces_rows_only_if_that_is_meant() {
     };
 
     numbers("1\nrye\n").write(&out).unwrap();
-    for (text, error) in [("", "an input has no records"), ("rye\n", "all records of the input were skipped")] {
+    for (text, error) in [("", "an input has no records"), ("rye\n", "all records of an input or a step were skipped")]
+    {
         let message = numbers(text).write(&out).unwrap_err().to_string();
         assert!(message.contains(error) && message.contains("allow_empty"), "{message}");
         assert_eq!(read_text(&out).collect().unwrap(), ["1"]);

@@ -276,7 +276,8 @@ class Actors(Window):
             return False
 
         windows = (self, *self.later_windows)
-        return sum(window.rows_in_window() for window in windows) >= limit.remaining
+        rows = sum(window.rows_in_window() for window in windows)
+        return rows + limit.held >= limit.remaining
 
     def rows_in_window(self) -> int:
         return self.records_in_window * self.rows_added // max(self.records_added, 1)

@@ -13,7 +13,7 @@ import sys
 from typing import Iterator, Mapping
 
 from gristmill._calls import watch
-from gristmill._checkpoint import file_events, task_files
+from gristmill._checkpoint import task_files
 from gristmill._client.errors import TaskError, failure, raise_as_job_error
 from gristmill._client.session import Serve
 from gristmill._client.user_tracebacks import mark_as_job_failure
@@ -120,6 +120,8 @@ def of_file(
         with attached(connection) as (server, folder), contextlib.ExitStack() as cleanups:
             with job_environment(folder, job_folder, params, variables):
                 if has_checkpoint:
+                    from gristmill._checkpoint import file_events
+
                     file_events.begin(os.path.join(folder, task_files.NAME))
                     cleanups.callback(file_events.end)
 
@@ -130,8 +132,7 @@ def of_file(
                 if has_checkpoint:
                     shipped_path = os.path.join(folder, job.name)
                     description.update(fingerprints.of_file(job, shipped_path))
-                if context.observer:
-                    context.observer.watch(())
+                    description["opened"] = file_events.end_loading(server.streams)
 
                 server.streams.write(Up.LOADED, as_json(description))
                 server.serve(lambda _: job)

@@ -18,7 +18,7 @@ from typing import Any, Iterable
 
 from gristmill._calls.function import Function
 from gristmill._calls.verdicts import drop_verdicts
-from gristmill._checkpoint import file_events, named_files
+from gristmill._checkpoint import named_files
 from gristmill._client import attached, call_counts, checkpoints, tables
 from gristmill._client.advice import WORDS
 from gristmill._client.cluster import Cluster
@@ -596,6 +596,8 @@ class Action:
                 open(path, "wb").close()
                 own_plan = plan.Plan(**fields, local_actors={})
                 if saving:
+                    from gristmill._checkpoint import file_events
+
                     observing = file_events.in_calling_program(
                         saving.opened_log, own_plan.functions()
                     )

@@ -21,7 +21,7 @@ const UNREAD: &str = "nobody has read the stream";
 const BROKEN: &str = "was different when it ran again";
 /// Error texts of a job whose empty input would replace rows, and of one that has skipped all records.
 pub(super) const EMPTY_INPUT: &str = "an input has no records";
-pub(super) const UNREADABLE: &str = "all records of the input were skipped";
+pub(super) const UNREADABLE: &str = "all records of an input or a step were skipped";
 /// Error text of a job that needs a higher feature level.
 pub(crate) const NEEDS_UPGRADE: &str = "once all masters are upgraded";
 
@@ -41,7 +41,8 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
         let may_be_taken = !keys_are_unexpired || submission.is_obstructed || is_taken(&ledger, id, job);
         let may_give_nothing = expected.iter().any(|expected| expected.lines.as_ref().is_none_or(Vec::is_empty));
         let may_read_nothing = submission.has_empty_input() || (submission.follows() && may_give_nothing);
-        let may_skip_all = may_give_nothing && expected.iter().any(|expected| expected.bad_records > 0);
+        let may_skip = expected.iter().any(|expected| expected.bad_records > 0);
+        let may_skip_all = may_skip && (may_give_nothing || submission.has_steps);
         let excuses = [
             (!submission.allows_empty && submission.overwrite && may_read_nothing, EMPTY_INPUT),
             (!submission.allows_empty && may_skip_all, UNREADABLE),

@@ -220,9 +220,7 @@ impl Progress {
         let calls = self.calls(graph);
         let Some(Call { pass, input, folder, .. }) = calls.get(self.round.passes) else { return };
         let step = &graph.steps[pass.step];
-        if let Some(index) = *input {
-            self.add_intake(graph, index, Intake::of(&outcome.counters));
-        }
+        self.add_intake(graph, *input, Intake::of(&outcome.counters));
 
         let round = &mut self.round;
         for (name, count) in &outcome.counters {
@@ -284,10 +282,19 @@ impl Progress {
         }
     }
 
-    fn add_intake(&mut self, graph: &Graph, input: usize, intake: Intake) {
-        if intake == Intake::Records {
+    /// Updates the job's mark with the intake of a pass, which has read this input, or else the result of a step.
+    fn add_intake(&mut self, graph: &Graph, input: Option<usize>, intake: Intake) {
+        if intake == Intake::Records || Intake::of(&self.counters) == Intake::Unreadable {
             return;
         }
+
+        let Some(input) = input else {
+            // A step may drop all records, but not skip them all.
+            if intake == Intake::Unreadable {
+                intake.mark(&mut self.counters);
+            }
+            return;
+        };
 
         self.lacking.insert(input, intake);
         let of_input = |input| self.lacking.get(&input).copied().unwrap_or(Intake::Records);

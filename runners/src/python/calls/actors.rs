@@ -19,8 +19,7 @@ use gristmill_engine::runner::{AttemptError, Failed};
 use gristmill_engine::sync::lock;
 use serde_json::json;
 
-use super::at_actors::Closed;
-use super::closing::{Closing, Use};
+use super::closing::{Closed, Closing, Use};
 use super::piece::{Owner, Piece};
 use super::replies::Reply;
 use crate::python::frame::{self, Answer, Down, Up};

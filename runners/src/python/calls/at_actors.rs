@@ -10,7 +10,7 @@ use gristmill_engine::job::sharing::{Next, Offers};
 use gristmill_engine::sync::lock;
 
 use super::actors::{Actors, Group, POLL_INTERVAL};
-use super::closing::Use;
+use super::closing::{Closed, Use};
 use super::helpers::{NEVER_TAKE_BACK, unpack_result};
 use super::journal::Entries;
 use super::piece::{MAX_RESULT, Owner, Piece, Place};
@@ -26,14 +26,6 @@ const HELPER_POLL_INTERVAL: Duration = Duration::from_millis(4);
 const MAX_FAILURES: u32 = 3;
 /// Once the replies to a piece have this many bytes, the function's pieces are no longer offered to helpers.
 const MAX_SPREAD_RESULT: usize = MAX_RESULT * 7 / 8;
-
-/// How far the instances that a task has used are closed.
-pub(crate) enum Closed {
-    Yes,
-    NotYet,
-    /// Holds the payload of the failure.
-    Failed(Vec<u8>),
-}
 
 pub(super) struct AtActors<'a> {
     actors: &'a Actors,

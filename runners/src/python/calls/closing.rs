@@ -9,6 +9,14 @@ use std::collections::BTreeMap;
 
 use super::replies::Reply;
 
+/// How far the instances that a task has used are closed.
+pub(crate) enum Closed {
+    Yes,
+    NotYet,
+    /// Holds the payload of the failure.
+    Failed(Vec<u8>),
+}
+
 /// The instances of one function, and the rounds.
 #[derive(Default)]
 pub(super) struct Closing {

@@ -22,7 +22,7 @@ use super::frame::{self, Address, Down, Frame, Site, Up};
 use super::interpreter::reports::Reported;
 use actors::Actors;
 use at_actors::AtActors;
-pub(crate) use at_actors::Closed;
+pub(crate) use closing::Closed;
 use helpers::AtHelpers;
 use journal::Entries;
 use replies::Reply;
