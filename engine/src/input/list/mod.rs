@@ -234,9 +234,9 @@ impl Listing {
 ///   As in a shell, a matching folder expands to all files below it. Hidden names match only if the pattern spells out
 ///   their first character.
 ///
-/// Symbolic links are followed, unless the same spec also reaches their target without a link. A spec lists each input
-/// once. So do different specs that match the same file, but a spec that is given twice lists its inputs twice. Paths
-/// need not be UTF-8. For a [table](crate::output::table), only the parts of one committed version are listed.
+/// Symbolic links are followed, unless their target is also reached without a link. A file is listed once even if
+/// different specs match it, but a spec that is given twice lists its inputs twice. Paths need not be UTF-8.
+/// For a [table](crate::output::table), only the parts of one committed version are listed.
 ///
 /// # Errors
 ///
@@ -278,7 +278,7 @@ pub fn listing_without(specs: &[OsString], hidden: Hidden) -> Result<Listing, Er
     for round in rounds {
         let mut found = list_in_halves(&round, hidden)?;
         if round.len() > 1 {
-            overlaps::keep_first(&mut found.inputs);
+            overlaps::read_each_once(&mut found);
         }
         listing.extend(found);
     }

@@ -229,7 +229,8 @@ fn targets_of_links_are_listed_once() {
     assert_eq!(names(&root, &["data/**/{x,y,z}"]), all);
     assert_eq!(names(&root, &["data/*/x"]), all[..1]);
     // Only the path through the link matches.
-    assert_eq!(names(&root, &["data/0/x", "data/[0]/x", "data/cur*"]), ["data/0/x", "data/0/x", "data/current"]);
+    assert_eq!(names(&root, &["data/cur*"]), ["data/current"]);
+    assert_eq!(names(&root, &["data/0/x", "data/[0]/x", "data/cur*"]), ["data/0/x"]);
     let seen = listing(&[root.path().join("data").into()]).unwrap();
     let repeated =
         ["0", "a/to_b", "a/up", "b/to_a", "current", "latest"].map(|link| root.path().join("data").join(link));
