@@ -77,16 +77,18 @@ def test_random_renames_never_change_the_rows() -> None:
 def test_equal_bytes_are_data_while_the_first_file_is_there() -> None:
     first = write("logs/a.json", lines(1))
     write("logs/empty.json", b"")
+    write("logs/d.json.gz", b"")
     night()
     shutil.copy2(first, "logs/b.json")
     os.rename("logs/empty.json", "logs/c.json")
     assert night(inputs="logs/[bc].json") == [1, 1]
 
     write("logs/c.json", lines(2))
+    write("logs/d.json.gz", lines(3))
     write("logs/a.json.gz", lines(1))
-    assert night() == [1, 1, 2]
+    assert night() == [1, 1, 2, 3]
     first.unlink()
-    assert night() == [1, 1, 2]
+    assert night() == [1, 1, 2, 3]
 
 
 @pytest.mark.parametrize(("moved", "wanted"), [(True, [1]), (False, [1, 1])])
@@ -125,10 +127,11 @@ def test_a_file_that_two_paths_match_is_read_once(place: str) -> None:
     assert night(place, [logs, logs]) == [1]
 
 
-def test_other_spellings_of_a_folder_match_the_same_files() -> None:
+def test_links_and_other_spellings_match_the_same_files() -> None:
     write("logs/a.json", lines(1))
     os.symlink("logs", "link")
-    assert succeeds("run", "sort", "logs", "./logs/a.json", "link/", os.path.abspath("logs")) == lines(1).decode()
+    os.symlink("logs/a.json", "latest.json")
+    assert succeeds("run", "sort", "latest.json", "logs", "./logs/a.json", "link/", os.path.abspath("logs")) == lines(1).decode()
 
 
 @pytest.mark.slow

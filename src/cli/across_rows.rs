@@ -1,8 +1,8 @@
 //! Refuses to append only new files with a job that looks across rows, such as `distinct`. It would not see the rows of
 //! earlier runs, so the table would differ from the output of one job over all files.
 //!
-//! This knows the built-in app, joins, and the operations of Rust's Datasets. The Python package checks its own plans, and the
-//! meaning of a reducer that a user has written is unknown.
+//! This knows the built-in app, joins, and the operations of Rust's Datasets. The Python package checks its own plans,
+//! and the meaning of a reducer that a user has written is unknown.
 
 use std::collections::BTreeSet;
 

@@ -25,7 +25,7 @@ def check_across_rows(
     # The program would check the steps again, and cannot tell their keys.
     flags: dict[str, object] = {"per_run": True}
     growing: set[Node] = set()
-    # The last problem is named, because an earlier one may be only a detail of it, as in a semi join.
+    # The last problem is named, because an earlier one may be a detail of it, as in a semi join.
     problem = ""
     for node in nodes.nodes_of(last):
         operation = node.operation

@@ -48,6 +48,11 @@ impl Known {
         if unpacked_name(name).is_some() { self.content } else { self.content.or(self.stored()) }
     }
 
+    /// Whether it had no bytes, or none after decompression.
+    pub(super) fn is_empty(&self) -> bool {
+        self.len() == Some(0) || matches!(self.content, Some(Content(0, _)))
+    }
+
     /// Lets the record describe this file from now on.
     pub(super) fn describe(&mut self, file: &Offered) {
         let has_same_bytes = file.digest.is_some() && file.digest == self.digest;

@@ -1,5 +1,5 @@
-//! Learns from the bytes of a file what a table knows it by. The caller reads the file and pushes its pieces, so the same
-//! code serves blocking and asynchronous readers.
+//! Learns from the bytes of a file what a table knows it by. The caller reads the file and pushes its pieces, so the
+//! same code serves blocking and asynchronous readers.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io::{self, Read};
@@ -209,7 +209,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn findings_do_not_depend_on_the_pieces(lines in 3..200usize, earlier in 2..200usize, piece_len in 1..300usize) {
+        fn findings_do_not_depend_on_pieces(lines in 3..200usize, earlier in 2..200usize, piece_len in 1..300usize) {
             let text = |lines: usize| {
                 let mut text = Vec::new();
                 for line in 0..lines {

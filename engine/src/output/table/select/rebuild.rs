@@ -40,7 +40,7 @@ impl Selection<'_> {
         let mut unread = Vec::new();
         for (name, known, file) in self.side_by_side() {
             let (Some(known), None) = (known, file) else { continue };
-            let has_rows = known.len() != Some(0) && batches_with_rows.contains(&known.batch);
+            let has_rows = !known.is_empty() && batches_with_rows.contains(&known.batch);
 
             // A table that is read has its rows in other parts by now, or has removed them on purpose.
             let is_part = || prefixes(name).any(|folder| self.upstreams.contains_key(folder));
