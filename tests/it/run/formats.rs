@@ -140,7 +140,7 @@ fn documents_with_similar_names_are_kept_apart() {
         std::fs::write(odd(byte), "word word").unwrap();
     }
     f.file("standard input", "file");
-    let vectors = f.fed("run term-vector d - ./standard* d/\\xff", "fed");
+    let vectors = f.fed("run term-vector d - ./standard* d/\\xff d/\\xff", "fed");
     let expected = [
         "standard input\tfed:1",
         "./standard input\tfile:1",
