@@ -25,7 +25,8 @@ const FORMAT_2: Sample = Sample { version: 2, made_ms: 1_798_332_790_000, addres
 const FORMAT_3: Sample = Sample { version: 3, made_ms: 1_798_547_947_000, address: "127.0.0.1:20103" };
 const FORMAT_4: Sample = Sample { version: 4, made_ms: 1_798_690_705_000, address: "127.0.0.1:20104" };
 const FORMAT_5: Sample = Sample { version: 5, made_ms: 1_798_921_446_000, address: "127.0.0.1:20105" };
-/// Serializes the tests that start the nodes of formats 4 and 5, because their addresses are fixed.
+const FORMAT_6: Sample = Sample { version: 6, made_ms: 1_799_153_047_000, address: "127.0.0.1:20106" };
+/// Serializes the tests that start the nodes of formats 4 to 6, because their addresses are fixed.
 #[cfg(feature = "scripts")]
 static TURN: std::sync::Mutex<()> = std::sync::Mutex::new(());
 /// The password of `admin` in all samples.
@@ -33,7 +34,7 @@ const PASSWORD: &str = "compat-admin-password-2";
 
 /// Flags of the sample's node.
 fn flags(sample: &Sample) -> String {
-    let secret = if sample.version >= 5 { "--secret SHOP_KEY,file=shop-key,role=analyst" } else { "" };
+    let secret = if sample.version == 5 { "--secret SHOP_KEY,file=shop-key,role=analyst" } else { "" };
     format!("--name stone-{} --processes isolated --password-cost 8KiB,1 {secret}", sample.version)
 }
 
@@ -268,17 +269,23 @@ fn a_stored_join_of_format_5_runs_in_its_pool_with_its_secret() {
     assert_eq!(Vec::from_iter(rows.lines()), expected);
 }
 
-/// Runs a script of a sample with today's package, and returns what it printed.
+/// Runs a script of a sample with today's package. It must succeed.
 #[cfg(feature = "scripts")]
-fn run_script(folder: &Folder, name: &str) -> String {
-    fs::rename(folder.path().join("store"), folder.path().join("files")).unwrap();
+fn run_script(folder: &Folder, arguments: &str) -> Ended {
     let mut script = folder.command(crate::tools::python("usual"));
-    script.arg(name).env("GRISTMILL_PROGRAM", crate::program::program());
+    script.args(arguments.split(' ')).env("GRISTMILL_PROGRAM", crate::program::program());
     script.env("PYTHONPATH", concat!(env!("CARGO_MANIFEST_DIR"), "/python"));
 
     let done = ended(script.output().unwrap());
     assert_eq!(done.code, Some(0), "{done:?}");
-    done.out
+    done
+}
+
+/// What a script prints that reads the sample's store as the folder `files`.
+#[cfg(feature = "scripts")]
+fn printed_by(folder: &Folder, name: &str) -> String {
+    fs::rename(folder.path().join("store"), folder.path().join("files")).unwrap();
+    run_script(folder, name).out
 }
 
 /// A later release may repeat the calls, but must not fail on the checkpoint or misread it.
@@ -286,14 +293,14 @@ fn run_script(folder: &Folder, name: &str) -> String {
 #[test]
 fn saved_calls_of_format_4_give_the_same_result() {
     let folder = unpacked(&FORMAT_4);
-    assert_eq!(run_script(&folder, "paid.py"), "[('rye', 6), ('oats', 3), ('wheat', 12), ('barley', 9)]\n");
+    assert_eq!(printed_by(&folder, "paid.py"), "[('rye', 6), ('oats', 3), ('wheat', 12), ('barley', 9)]\n");
 }
 
 #[cfg(feature = "scripts")]
 #[test]
 fn saved_calls_of_format_5_with_a_version_are_reused() {
     let folder = unpacked(&FORMAT_5);
-    assert_eq!(run_script(&folder, "paid.py"), "[('rye', 7), ('oats', 10), ('wheat', 16), ('barley', 22)]\n");
+    assert_eq!(printed_by(&folder, "paid.py"), "[('rye', 7), ('oats', 10), ('wheat', 16), ('barley', 22)]\n");
     assert!(!folder.path().join("called-taxed").exists());
 }
 
@@ -307,7 +314,7 @@ fn a_table_of_format_5_gets_only_the_new_file() {
     folder.file("local-sales/_SUCCESS", manifest);
 
     folder.file("logs/2026-03-03.json", r#"{"day": "2026-03-03", "item": "barley", "sold": "6"}"#);
-    assert_eq!(run_script(&folder, "nightly.py"), "barley:6 oats:1 rye:2 wheat:4\n");
+    assert_eq!(printed_by(&folder, "nightly.py"), "barley:6 oats:1 rye:2 wheat:4\n");
 }
 
 #[cfg(all(feature = "parquet", feature = "scripts"))]
@@ -324,6 +331,45 @@ fn a_node_of_format_5_starts_with_its_table_and_its_role() {
     let rows = out(&folder, &format!("job result {} {at}", append["id"].as_str().unwrap()));
     assert_eq!(rows.lines().count(), 3);
     assert_eq!(rows, folder.out("cat local-sales"));
+}
+
+#[cfg(feature = "scripts")]
+#[test]
+fn saved_calls_of_format_6_with_a_version_are_reused() {
+    let done = run_script(&unpacked(&FORMAT_6), "paid.py local");
+    assert_eq!(done.out, "[('RYE', 6, 3), ('OATS', 8, 4), ('RYE', 6, 3), ('BARLEY', 12, 6)]\n");
+    for function in ["price", "embed", "Tax"] {
+        assert!(done.err.contains(&format!("{function}: reused 4 saved calls, and made 0")), "{done:?}");
+    }
+}
+
+#[cfg(all(feature = "parquet", feature = "scripts"))]
+#[test]
+fn tables_of_format_6_take_a_new_file_and_a_correction() {
+    let folder = unpacked(&FORMAT_6);
+    assert_eq!(run_script(&folder, "nightly.py local").out, "oats:2 spelt:4 wheat:3 | oats:4 spelt:8 wheat:6\n");
+
+    // The rows of this input were compacted with those of another.
+    folder.file("logs/2.json", r#"{"day": 2, "item": "oats", "sold": 20}"#);
+    folder.file("logs/5.json", r#"{"day": 3, "item": "rice", "sold": 5, "shop": "mill"}"#);
+    let corrected = run_script(&folder, "nightly.py local redo").out;
+    assert_eq!(corrected, "oats:20 rice:5 spelt:4 wheat:3 | oats:40 rice:10 spelt:8 wheat:6\n");
+}
+
+#[cfg(all(feature = "parquet", feature = "scripts"))]
+#[test]
+fn a_node_of_format_6_starts_with_its_tables() {
+    let _turn = gristmill::engine::sync::lock(&TURN);
+    let folder = unpacked(&FORMAT_6);
+    let (_node, at) = started(&FORMAT_6, &folder);
+    assert!(out(&folder, &format!("job logs 22cf7891352e04f2-294 {at}")).contains("ZeroDivisionError"));
+
+    for table in ["sales", "doubled"] {
+        out(&folder, &format!("submit sort ann/{table} -o out/{table} {at}"));
+        let rows = folder.out(&format!("cat store/out/{table}"));
+        assert_eq!(rows.lines().count(), 3, "{rows}");
+        assert_eq!(rows, folder.out(&format!("run sort local-{table} -q")));
+    }
 }
 
 #[test]
@@ -344,7 +390,9 @@ fn outputs_are_readable() {
 #[test]
 fn backups_are_restored() {
     let ann = &[("ann", "compat-ann-password-1")][..];
-    for (sample, others) in [(FORMAT_1, ann), (FORMAT_2, &[]), (FORMAT_3, &[]), (FORMAT_4, &[]), (FORMAT_5, ann)] {
+    let samples =
+        [(FORMAT_1, ann), (FORMAT_2, &[]), (FORMAT_3, &[]), (FORMAT_4, &[]), (FORMAT_5, ann), (FORMAT_6, ann)];
+    for (sample, others) in samples {
         let folder = unpacked(&sample);
         let node = Node::start(&folder, "serve", "restored", &format!("{} --restore", flags(&sample)));
         let at = format!("--at {}", node.address);
