@@ -86,12 +86,12 @@ const PYTHON_MODULES: [(&str, &str); 10] = [
     ("", "frame codec plan steps output input saved install interpreter calls task runner"),
     ("codec", "marshal tags key iso exported number cells inference parser pickle values pairs"),
     ("plan", "join sort route native"),
-    ("output", "rows views fold packer gathered census pruner outlet"),
+    ("output", "rows views fold file_ends packer gathered census pruner outlet"),
     ("input", "columns rows views router text probe csv json small_groups dataset groups join description feeder"),
     ("install", "warm wheels withheld environment bytecode installation pack compiled"),
-    ("interpreter", "package attached reports flags pool kept file"),
+    ("interpreter", "package attached opened reports flags pool kept file"),
     ("saved", "log shelf pack tidy search ledger library loans tests"),
-    ("calls", "released journal replies helpers piece actors at_actors"),
+    ("calls", "released journal replies closing helpers piece actors at_actors"),
     ("task", "delivery limit precautions helper"),
 ];
 

@@ -58,35 +58,37 @@ fn read_folder(root: &Path, folder: &str, files: &mut Vec<(&str, &str)>) -> io::
 
 const EMBEDDED: Programs = package!(
     "": "__init__";
-    "_calls/": "__init__" "actor" "actors" "arguments" "attempts" "awaiting" "concurrent" "copies" "direct" "function"
-        "helpers" "outcomes" "rates" "released" "responses" "row_actors" "row_results" "runs" "saved" "service" "tables"
-        "verdicts" "watch" "window";
-    "_checkpoint/": "__init__" "calls" "definitions" "fingerprints" "late_files" "named_files" "records"
-        "released_versions" "source_files" "versions";
+    "_calls/": "__init__" "actor" "actors" "arguments" "attempts" "awaiting" "causes" "concurrent" "copies" "direct"
+        "function" "helpers" "opened" "outcomes" "partial" "rates" "released" "responses" "retry_on" "row_actors"
+        "row_results" "runs" "saved" "service" "tables" "verdicts" "watch" "window";
+    "_checkpoint/": "__init__" "calls" "claims" "definitions" "file_events" "file_states" "fingerprints" "homes"
+        "library_state" "named_files" "observer" "openers" "records" "released_versions" "source_files" "task_files"
+        "versions";
     "_client/": "__init__" "advice" "argument_types" "arrow_results" "attached" "call_counts" "cell_texts" "checkpoints"
-        "cluster" "display" "doubts" "errors" "hints" "images" "paths" "places" "profile" "progress" "record_table"
-        "sequence" "session" "spellings" "stored" "stream" "tables" "user_tracebacks" "value_types";
+        "cluster" "display" "doubts" "error_classes" "errors" "hints" "images" "paths" "places" "profile" "progress"
+        "record_table" "sequence" "session" "spellings" "stored" "stream" "tables" "user_tracebacks" "value_types";
     "_codec/": "__init__" "array_columns" "arrow" "batches" "blocks" "cast_columns" "casts" "cells" "classes" "columns"
-        "conversions" "declared_columns" "detached" "flat_results" "held_values" "inference" "key_kinds" "keys"
-        "large_group" "libraries" "moments" "nearest" "nested" "readings" "results" "schemas" "series" "tables" "tags"
-        "tensors" "types" "values" "zones";
+        "conversions" "declared_columns" "declared_results" "detached" "flat_results" "held_values" "inference"
+        "key_kinds" "keys" "large_group" "libraries" "moments" "nearest" "nested" "readings" "results" "schemas"
+        "series" "tables" "tags" "tensors" "types" "values" "zones";
     "_connectors/": "__init__" "files" "fragments" "sink";
-    "_dataset/": "__init__" "actions" "annotations" "arguments" "base" "cast_types" "check" "dataset" "declarations"
-        "file_heads" "given_records" "iteration" "joins" "keys_method" "keywords" "known_columns" "options" "reading"
-        "reprs" "result" "saved_calls" "service_options" "sources" "splits" "table" "totals" "write_options" "writers";
+    "_dataset/": "__init__" "across_rows" "actions" "annotations" "arguments" "base" "cast_types" "check" "dataset"
+        "declarations" "file_heads" "given_records" "iteration" "joins" "keys_method" "keywords" "known_columns"
+        "options" "reading" "reprs" "result" "saved_calls" "service_options" "sources" "splits" "table" "totals"
+        "write_options" "writers";
     "_job_file/": "__init__" "check" "counter_names" "fingerprints" "job" "operators" "shadowed_builtins" "state"
         "steps";
     "_operators/": "__init__" "addition" "base" "batches" "chains" "choosing" "columns" "combine" "declared" "each"
         "ends" "flows" "groups" "handover" "joins" "limits" "numbering" "ordering" "readings" "reshaping" "saved_tables"
-        "skipped" "sums" "surveys" "totals" "views";
+        "skipped" "sums" "surveys" "totals" "turns" "views";
     "_plan/": "__init__" "actions" "captions" "captures" "category_filters" "class_arguments" "explain" "graph"
-        "identities" "inference" "inspection" "jobs" "joining" "json_columns" "late_values" "lowering" "matching"
-        "narrow_groups" "needs" "nodes" "orders" "origins" "physical" "planner" "probing" "reshaped" "reshaping"
-        "saving" "schema" "script_classes" "sent_values" "shipping" "stateful" "totals" "unsendable";
+        "identities" "inference" "inspection" "jobs" "joining" "json_columns" "late_values" "limited" "lowering"
+        "matching" "narrow_groups" "needs" "nodes" "orders" "origins" "physical" "planner" "probing" "reshaped"
+        "reshaping" "saving" "schema" "script_classes" "sent_values" "shipping" "stateful" "totals" "unsendable";
     "_script/": "__init__" "assignments" "bytecode" "context" "digests" "effects" "expressions" "failures" "generators"
         "holdings" "known_libraries" "literals" "logs" "masking" "memory" "module_values" "modules" "off_path" "process"
         "reach" "references" "scopes" "settings" "subscripts" "user_warnings" "values" "variables";
-    "_task/": "__init__" "figures" "frames" "output" "pairs" "position" "profile" "raised" "shuffle" "streams" "task"
-        "tracebacks" "views" "writer";
+    "_task/": "__init__" "figures" "frames" "intake" "output" "pairs" "position" "profile" "raised" "shuffle" "streams"
+        "task" "tracebacks" "views" "writer";
     "_worker/": "__init__" "actor" "again" "classes" "input" "main" "names" "plan" "raised" "released" "serve";
 );
