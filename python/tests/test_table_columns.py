@@ -112,8 +112,8 @@ def test_earlier_parts_are_rewritten_in_each_place(place: str) -> None:
 @pytest.mark.parametrize("format_", ["parquet", "csv"])
 def test_other_tools_read_a_new_column(format_: str) -> None:
     add("table", [{"n": 1, "note": 'two\n"lines"'}], format_)
-    add("table", [{"sold": 5, "note": "one", "n": 2}], format_)
-    check_with_other_tools("table", [{"n": 1, "note": 'two\n"lines"', "sold": None}, {"n": 2, "note": "one", "sold": 5}], format_)
+    add("table", [{"shop": "mill", "note": "one", "n": 2}], format_)
+    check_with_other_tools("table", [{"n": 1, "note": 'two\n"lines"', "shop": None}, {"n": 2, "note": "one", "shop": "mill"}], format_)
 
 
 def test_other_tools_read_a_column_that_had_no_missing_values() -> None:
