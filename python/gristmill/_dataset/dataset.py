@@ -1324,7 +1324,7 @@ def skipped_in(lists: Sequence[tuple[str, object]]) -> Dataset[dict[str, Any]]:
         with LOCK:
             empty = of_values([], parts=1)
 
-        # A job that has skipped nothing is no accident, so this may replace the list of an earlier one.
+        # To skip nothing is no accident, so this may replace the list of an earlier job.
         empty.intake = "records"
         return Dataset(Node(nodes.ReadStored(empty)))
 
