@@ -9,7 +9,6 @@ use std::time::Duration;
 use gristmill_cluster::node::env::Note;
 use gristmill_cluster::store::Memory;
 use gristmill_proto::internal::v1::Stage;
-use gristmill_proto::internal::v1::task_report::End;
 
 use super::scheduling::suits;
 use super::{Violation, objects, violation};
@@ -116,10 +115,7 @@ impl Watch {
             }
             Observation::Poll(poll) => poll.reports.iter().find_map(|report| {
                 let attempt = timeline.attempt_of(report.task)?;
-                let is_done = matches!(report.end, Some(End::Done(_)));
-                if !is_done && cluster.causes.touch(&[Cause::Store], attempt.assigned, now()) {
-                    return None;
-                }
+                // A failing store is no excuse, because an attempt waits for it.
                 self.unsaved(attempt, Duration::ZERO)
             }),
             _ => None,
