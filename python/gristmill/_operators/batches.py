@@ -418,5 +418,11 @@ class Cast(Batches):
             arrays.append(cast(field, cells))
         return arrays
 
+    def end_files(self, count: int) -> None:
+        self.call_each(self.tables.take())
+        if self.batch:
+            self.send()
+        self.out.end_files(count)
+
     def call_empty(self) -> None:
         self.out.write_table(arrow.empty_batch(self.schema))
