@@ -84,7 +84,7 @@ impl Functions {
     ) -> Self {
         let reads_files = pass.as_ref().is_none_or(|pass| pass.reads.is_empty());
         let limit = match file.flags.plan.as_ref().zip(pass.as_ref()) {
-            Some((plan, pass)) => plan.limit(pass),
+            Some((plan, pass)) => plan.limit(pass).map(Limit::of_plan),
             None if reads_files => file.flags.limit.map(|max_records| Limit::new(max_records, Stage::Map)),
             None => None,
         };

@@ -18,7 +18,6 @@ use gristmill_engine::steps::{Graph, Pass, Work, Writes};
 use gristmill_engine::totals::Results;
 use serde::Deserialize;
 
-use super::task::limit::Limit;
 pub(crate) use join::{ByName, LEFT, RIGHT};
 use native::Native;
 pub(crate) use route::{Doubts, End, Needed, Read, Route, Takes};
@@ -77,6 +76,16 @@ pub(crate) struct Plan {
     /// See [`Defined::fingerprints`](super::interpreter::reports::Defined::fingerprints).
     pub(crate) fingerprints: BTreeMap<String, String>,
     pub(crate) dependencies: BTreeMap<String, String>,
+}
+
+/// The records after which the tasks of a pass may stop.
+pub(crate) struct Take {
+    pub(crate) max_records: u64,
+    pub(crate) stage: Stage,
+    /// Whether the tasks are one branch of a union, so that none is sure to be needed.
+    pub(crate) is_branch: bool,
+    /// The folder of the job's checkpoint in which tasks leave their counts.
+    pub(crate) notes: Option<String>,
 }
 
 /// How a job saves its calls.
@@ -231,15 +240,13 @@ impl Plan {
     }
 
     /// For `take`: the limit of the tasks that write the output, or a branch of it.
-    pub(crate) fn limit(&self, pass: &Pass) -> Option<Limit> {
+    pub(crate) fn limit(&self, pass: &Pass) -> Option<Take> {
         let name = function_name(Some(pass), Stage::Map);
         let is_branch = pass.work.maps() && self.limited_branches.contains(&name);
         let stage = if is_branch { Stage::Map } else { last_stage(pass)? };
 
-        let mut limit = Limit::new(self.take?, stage);
-        limit.is_branch = is_branch;
-        limit.notes = self.limit_notes.as_ref().map(|folder| format!("{folder}{name}/"));
-        Some(limit)
+        let notes = self.limit_notes.as_ref().map(|folder| format!("{folder}{name}/"));
+        Some(Take { max_records: self.take?, stage, is_branch, notes })
     }
 
     /// Sets the task size, the parts and the input settings of a pass.

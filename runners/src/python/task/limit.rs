@@ -11,14 +11,15 @@ use gristmill_engine::mem::digest::Digest;
 use gristmill_engine::runner::{Attempt, Stage};
 use gristmill_engine::sync::lock;
 
+use crate::python::plan::Take;
+
 pub(crate) struct Limit {
     max_records: u64,
     /// The stage to which the limit applies.
     pub(crate) stage: Stage,
-    /// Whether the tasks are one branch of a union, so that none is sure to be needed.
-    pub(crate) is_branch: bool,
-    /// The folder of the job's checkpoint in which tasks leave their counts.
-    pub(crate) notes: Option<String>,
+    /// See [`Take`] for these two.
+    is_branch: bool,
+    notes: Option<String>,
     /// By task number.
     progress: Mutex<BTreeMap<u32, Progress>>,
 }
@@ -48,6 +49,11 @@ pub(crate) struct Limited<'l> {
 impl Limit {
     pub(crate) fn new(max_records: u64, stage: Stage) -> Self {
         Self { max_records, stage, is_branch: false, notes: None, progress: Mutex::default() }
+    }
+
+    pub(crate) fn of_plan(take: Take) -> Self {
+        let Take { max_records, stage, is_branch, notes } = take;
+        Self { is_branch, notes, ..Self::new(max_records, stage) }
     }
 
     pub(crate) fn of<'l>(&'l self, attempt: &Attempt<'l>) -> Option<Limited<'l>> {
