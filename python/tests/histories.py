@@ -331,7 +331,8 @@ class History:
 
         # A cluster saves calls only every two seconds, which is longer than these jobs take.
         most_in_flight = sum(run.calls.values()) if self.is_on_cluster else project.most_in_flight
-        ledger.record(arguments, run.calls, used, 0 if has_ended else most_in_flight)
+        if project.has_options:
+            ledger.record(arguments, run.calls, used, 0 if has_ended else most_in_flight)
 
         # A count might do without the answers.
         uncalled = (used & arguments) - ledger.saved
@@ -340,7 +341,8 @@ class History:
 
         if step.edit == RERUN and self.tokens not in (None, tokens):
             raise Violation(f"other answers\nthe tokens were {sorted(self.tokens)}, and are now {sorted(tokens)}")
-        self.tokens = tokens if is_complete and (project.has_version or not self.is_on_cluster) else None
+        is_repeatable = project.has_version or (project.has_options and not self.is_on_cluster)
+        self.tokens = tokens if is_complete and is_repeatable else None
 
         self.log[-1] += f": {sum(run.calls.values())} calls"
         if run.refusals:

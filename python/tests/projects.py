@@ -174,6 +174,12 @@ class Project:
         return "repartition" not in self.earlier_steps + self.later_steps
 
     @property
+    def has_options(self) -> bool:
+        """Without any, a call is saved only if it happens to be slow."""
+        is_special = self.shape != "def" or self.is_batched or self.reads == "declared"
+        return is_special or self.has_version or self.has_prompt or bool(self.options)
+
+    @property
     def returns_model(self) -> bool:
         return self.has_model and self.method in ("map", "with_column")
 

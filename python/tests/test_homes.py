@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 from conftest import CONNECT
-from gristmill._checkpoint import homes
 from gristmill._client.checkpoints import Checkpoint
+from gristmill._plan import homes
 
 
 def run(path: str, code: str, checkpoint: str = "shop/kept", rest: str = "", identity: str = "first") -> str:

@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING, Any, Sequence
 
 from gristmill._calls import tables
 from gristmill._calls.tables import MISSING, Table
-from gristmill._script import context
+from gristmill._checkpoint import observing
+from gristmill._checkpoint.observing import BLOCK
 from gristmill._script.context import Scope
 from gristmill._task.frames import Up
 from gristmill._task.streams import Streams
@@ -20,17 +21,15 @@ if TYPE_CHECKING:
     from gristmill._checkpoint.file_states import Entry
 
 Files = tables.Files
-# The kind of an entry that stands for a block of entries. Its name is their digest.
-BLOCK = "block"
 # Maximum entries whose check is remembered.
 MAX_CHECKED = 100_000
 
 
 def files_of(calls: Sequence[object], scope: Scope, version: str | None = None) -> Files:
     """The files of the call of these functions that has just ended in `scope`."""
-    if version is not None or not context.observer:
+    if version is not None or not observing.observer:
         return ()
-    return context.observer.files_of_call(calls, scope)
+    return observing.observer.files_of_call(calls, scope)
 
 
 def table_of_block(name: str, entries: str = "") -> Table:
@@ -39,8 +38,8 @@ def table_of_block(name: str, entries: str = "") -> Table:
 
 def with_files(streams: Streams, ticket: int, files: Files, values: Sequence[Any]) -> list[Any]:
     """The values to save. Saves the blocks that they may refer to."""
-    assert context.observer, "only an observer finds files"
-    for name, entries in context.observer.take_blocks():
+    assert observing.observer, "only an observer finds files"
+    for name, entries in observing.observer.take_blocks():
         table = table_of_block(name, entries)
         tables.write(streams, ticket, table, [b"\0"], [None], [next(tables.NUMBERS)])
     return [[files, value] for value in values]
@@ -74,7 +73,7 @@ def stale_among(streams: Streams, values: list[Any], indexes: Sequence[int]) -> 
 
 
 def is_current(streams: Streams, entry: Entry) -> bool:
-    observer = context.observer
+    observer = observing.observer
     if not observer:
         # The script has an earlier release.
         return False
@@ -96,8 +95,8 @@ def is_current(streams: Streams, entry: Entry) -> bool:
 
 def is_block_current(streams: Streams, block: Entry) -> bool:
     """Each block refers to the one before it, so follow them in a loop."""
-    assert context.observer
-    checked = context.observer.checked
+    assert observing.observer
+    checked = observing.observer.checked
     blocks = [block]
     result = True
     for _, name, _ in blocks:
@@ -126,8 +125,8 @@ def entries_of_block(streams: Streams, name: str) -> list[Entry]:
 def note_change(streams: Streams, entry: Entry) -> None:
     from gristmill._checkpoint.file_states import shown
 
-    assert context.observer
-    if not context.observer.has_noted_change:
-        context.observer.has_noted_change = True
+    assert observing.observer
+    if not observing.observer.has_noted_change:
+        observing.observer.has_noted_change = True
         text = f"the checkpoint is out of date for calls that have used the file {shown(entry[1])}"
         streams.write(Up.NOTE, text.encode("utf-8", "replace"))

@@ -18,7 +18,6 @@ import types
 import weakref
 from typing import Any, Hashable, Iterable, Iterator, NamedTuple, Sequence
 
-from gristmill._calls.opened import BLOCK
 from gristmill._checkpoint import file_states, openers, source_files, task_files
 from gristmill._checkpoint.file_states import (
     CONTENT,
@@ -29,6 +28,7 @@ from gristmill._checkpoint.file_states import (
     Entry,
     Roots,
 )
+from gristmill._checkpoint.observing import BLOCK
 from gristmill._checkpoint.openers import Opener, User
 from gristmill._checkpoint.task_files import WRITTEN
 from gristmill._script import context

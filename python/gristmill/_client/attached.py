@@ -120,7 +120,7 @@ def of_file(
         with attached(connection) as (server, folder), contextlib.ExitStack() as cleanups:
             with job_environment(folder, job_folder, params, variables):
                 if has_checkpoint:
-                    from gristmill._checkpoint import file_events
+                    from gristmill._calls import file_events
 
                     file_events.begin(os.path.join(folder, task_files.NAME))
                     cleanups.callback(file_events.end)

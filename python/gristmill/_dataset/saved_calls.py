@@ -6,8 +6,8 @@ from dataclasses import dataclass, field
 from datetime import datetime, timezone
 from typing import Any, Iterable
 
-from gristmill._calls.opened import BLOCK
 from gristmill._calls.tables import Table, table_of
+from gristmill._checkpoint.observing import BLOCK
 from gristmill._client import argument_types, places
 from gristmill._client.user_tracebacks import without_our_frames
 from gristmill._dataset.sources import from_list

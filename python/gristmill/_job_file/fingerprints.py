@@ -11,11 +11,11 @@ import sys
 import types
 from typing import Any, Iterable, Iterator
 
-from gristmill._checkpoint import source_files, task_files
+from gristmill._checkpoint import observing, source_files, task_files
 from gristmill._checkpoint.fingerprints import Function, Main, installed_once, of_functions
 from gristmill._job_file.job import Job
 from gristmill._job_file.steps import mapper
-from gristmill._script import context, process
+from gristmill._script import process
 from gristmill._script.modules import loaded_user_modules
 
 
@@ -179,6 +179,6 @@ def of_file(job: Job, path: str) -> dict[str, dict[str, str]]:
     temporary_names = (os.path.basename(parent), os.path.basename(os.getcwd()))
     main = Main(path, namespace, temporary=temporary_names, installed=installed_once(folder))
     tasks = of_functions(dict(functions_of(job)), common, main)
-    if context.observer and context.observer.log:
-        task_files.add_to_tasks(context.observer.log.path, tasks, context.observer.roots)
+    if observing.observer and observing.observer.log:
+        task_files.add_to_tasks(observing.observer.log.path, tasks, observing.observer.roots)
     return tasks

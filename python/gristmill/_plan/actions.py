@@ -596,7 +596,7 @@ class Action:
                 open(path, "wb").close()
                 own_plan = plan.Plan(**fields, local_actors={})
                 if saving:
-                    from gristmill._checkpoint import file_events
+                    from gristmill._calls import file_events
 
                     observing = file_events.in_calling_program(
                         saving.opened_log, own_plan.functions()

@@ -11,12 +11,13 @@ from typing import Mapping, NamedTuple
 
 from gristmill._calls.function import Function
 from gristmill._calls.saved import name_of
-from gristmill._checkpoint import claims, fingerprints, homes, named_files, source_files, versions
+from gristmill._checkpoint import fingerprints, named_files, source_files, versions
 from gristmill._checkpoint.calls import CallWalk
 from gristmill._checkpoint.records import Producers, RecordCode
 from gristmill._client.checkpoints import Checkpoint, digest
 from gristmill._client.stored import Stored
 from gristmill._operators.base import Operator
+from gristmill._plan import claims, homes
 from gristmill._plan.planner import Planner
 
 

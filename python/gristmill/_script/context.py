@@ -7,14 +7,11 @@ import os
 import sys
 import threading
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Callable, Dict, Iterator, List, NamedTuple, Optional, Tuple
+from typing import Callable, Dict, Iterator, List, NamedTuple, Optional, Tuple
 
 from gristmill._script import process
 from gristmill._script.failures import FilesShareTask, Restart, Unstorable
 from gristmill._script.masking import SECRET_TEXTS, masked
-
-if TYPE_CHECKING:
-    from gristmill._checkpoint.observer import Observer
 
 # Maximum value of a counter, a signed 64-bit integer.
 MAX_COUNT = 2**63 - 1
@@ -23,8 +20,6 @@ MAX_STATUS = 4000
 COUNTER_LOCK = threading.RLock()
 # How often this interpreter has called `input_file`. The result of such a call depends on its file.
 file_reads = 0
-# Sees the files that functions use, while a job with a checkpoint runs.
-observer: Observer | None = None
 
 
 class Params(Dict[str, str]):
@@ -67,7 +62,7 @@ class Scope:
     # Whether the task calls a function with options in its own interpreter, and so may have to
     # restart with actors.
     may_need_actors = False
-    # For `observer`: the files that the current call has used, and that nothing has kept.
+    # With a checkpoint: the files that the current call has used, and that nothing has kept.
     opened: dict[tuple[str, str], str] | None = None
 
     def __init__(self, file: str | None) -> None:

@@ -14,6 +14,7 @@ from gristmill._calls import tables
 from gristmill._calls.actor import KEPT, actor_of
 from gristmill._calls.outcomes import Reply, piece_of
 from gristmill._calls.service import Service
+from gristmill._checkpoint import observing
 from gristmill._script import context, process
 from gristmill._task import profile
 from gristmill._task.frames import TICKET, Down, Up
@@ -88,9 +89,9 @@ def serve(streams: Streams, program_of: Callable[[str | None], Program], role: R
         plan = program_of(role.plan)
 
     assert isinstance(plan, Plan), "only Datasets have actors"
-    if context.observer:
+    if observing.observer:
         # The classes of kept actors have their earlier methods again.
-        context.observer.watch(plan.functions())
+        observing.observer.watch(plan.functions())
 
     actor_config = plan.actor_config
     actor = actor_of(

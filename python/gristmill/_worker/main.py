@@ -19,7 +19,8 @@ import os
 import sys
 from typing import Callable
 
-from gristmill._script import context, generators, process, user_warnings
+from gristmill._checkpoint import observing
+from gristmill._script import generators, process, user_warnings
 from gristmill._script.context import params
 from gristmill._script.failures import UserError
 from gristmill._task import profile
@@ -39,7 +40,7 @@ def load_job_file(path: str, streams: Streams) -> tuple[Program, dict[str, objec
 
     # With a checkpoint, the program provides `task_files.NAME`.
     if os.path.exists(".opened"):
-        from gristmill._checkpoint import file_events
+        from gristmill._calls import file_events
 
         file_events.begin(os.path.abspath(".opened"))
 
@@ -50,7 +51,7 @@ def load_job_file(path: str, streams: Streams) -> tuple[Program, dict[str, objec
         from gristmill._job_file import fingerprints
 
         definition.update(fingerprints.of_file(job, path))
-    if context.observer:
+    if observing.observer:
         definition["opened"] = file_events.end_loading(streams)
 
     if os.environ.get("GRISTMILL_CHECK"):

@@ -22,11 +22,11 @@ from gristmill._calls.actors import ActorConfig
 from gristmill._calls.function import Function
 from gristmill._calls.saved import Policy
 from gristmill._calls.watch import Watched
+from gristmill._checkpoint import observing
 from gristmill._codec import classes
 from gristmill._operators.base import Each, Operator
 from gristmill._operators.chains import Chain, Identity, Work
 from gristmill._script import (
-    context,
     generators,
     logs,
     module_values,
@@ -268,8 +268,8 @@ def load(path: str) -> Plan:
     module_values.adopt(caller.variables.get("sent", ()))
     has_recent_caller = isinstance(package_version, int) and package_version >= RECENT_CALLER
     plan = Plan(**converted(fields), has_recent_caller=has_recent_caller)
-    if context.observer:
-        context.observer.watch(plan.functions())
+    if observing.observer:
+        observing.observer.watch(plan.functions())
     return plan
 
 
@@ -281,8 +281,9 @@ def observe_files(variables: Mapping[str, Any]) -> None:
     """With a checkpoint, starts to observe files, and first drops what may hold stale content."""
     global has_run_unobserved
     has_checkpoint = "opened" in variables
-    if has_checkpoint or context.observer:
-        from gristmill._checkpoint import file_events, observer
+    if has_checkpoint or observing.observer:
+        from gristmill._calls import file_events
+        from gristmill._checkpoint import observer
 
         file_events.end()
 

@@ -59,11 +59,10 @@ fn read_folder(root: &Path, folder: &str, files: &mut Vec<(&str, &str)>) -> io::
 const EMBEDDED: Programs = package!(
     "": "__init__";
     "_calls/": "__init__" "actor" "actors" "arguments" "attempts" "awaiting" "causes" "concurrent" "copies" "direct"
-        "function" "helpers" "opened" "outcomes" "partial" "rates" "released" "responses" "retry_on" "row_actors"
-        "row_results" "runs" "saved" "service" "tables" "verdicts" "watch" "window";
-    "_checkpoint/": "__init__" "calls" "claims" "definitions" "file_events" "file_states" "fingerprints" "homes"
-        "library_state" "named_files" "observer" "openers" "records" "released_versions" "source_files" "task_files"
-        "versions";
+        "file_events" "function" "helpers" "opened" "outcomes" "partial" "rates" "released" "responses" "retry_on"
+        "row_actors" "row_results" "runs" "saved" "service" "tables" "verdicts" "watch" "window";
+    "_checkpoint/": "__init__" "calls" "definitions" "file_states" "fingerprints" "library_state" "named_files"
+        "observer" "observing" "openers" "records" "released_versions" "source_files" "task_files" "versions";
     "_client/": "__init__" "advice" "argument_types" "arrow_results" "attached" "call_counts" "cell_texts" "checkpoints"
         "cluster" "display" "doubts" "error_classes" "errors" "hints" "images" "paths" "places" "profile" "progress"
         "record_table" "sequence" "session" "spellings" "stored" "stream" "tables" "user_tracebacks" "value_types";
@@ -81,8 +80,8 @@ const EMBEDDED: Programs = package!(
     "_operators/": "__init__" "addition" "base" "batches" "chains" "choosing" "columns" "combine" "declared" "each"
         "ends" "flows" "groups" "handover" "joins" "limits" "numbering" "ordering" "readings" "reshaping" "saved_tables"
         "skipped" "sums" "surveys" "totals" "turns" "views";
-    "_plan/": "__init__" "actions" "captions" "captures" "category_filters" "class_arguments" "explain" "graph"
-        "identities" "inference" "inspection" "jobs" "joining" "json_columns" "late_values" "limited" "lowering"
+    "_plan/": "__init__" "actions" "captions" "captures" "category_filters" "claims" "class_arguments" "explain" "graph"
+        "homes" "identities" "inference" "inspection" "jobs" "joining" "json_columns" "late_values" "limited" "lowering"
         "matching" "narrow_groups" "needs" "nodes" "orders" "origins" "physical" "planner" "probing" "reshaped"
         "reshaping" "saving" "schema" "script_classes" "sent_values" "shipping" "stateful" "totals" "unsendable";
     "_script/": "__init__" "assignments" "bytecode" "context" "digests" "effects" "expressions" "failures" "generators"

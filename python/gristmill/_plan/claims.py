@@ -11,11 +11,10 @@ import fcntl
 import json
 import os
 import tempfile
-from typing import TYPE_CHECKING, Dict, Iterator, List
+from typing import Dict, Iterator, List
 
-if TYPE_CHECKING:
-    from gristmill._client.checkpoints import Checkpoint
-    from gristmill._client.cluster import Cluster
+from gristmill._client.checkpoints import Checkpoint
+from gristmill._client.cluster import Cluster
 
 # The notes of one identity.
 Claims = List[Dict[str, str]]

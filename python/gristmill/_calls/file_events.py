@@ -14,11 +14,10 @@ import types
 import urllib.parse
 from typing import Any, Callable, Iterable, Iterator, Optional, Tuple
 
-from gristmill._checkpoint import observer
+from gristmill._checkpoint import observer, observing
 from gristmill._checkpoint.file_states import CONTENT, DATABASE, MATCHES, NAMES, STATUS
 from gristmill._checkpoint.observer import MADE, REMOVED, THREAD, Given, Observer
 from gristmill._checkpoint.task_files import WRITTEN
-from gristmill._script import context
 from gristmill._task.frames import Up
 from gristmill._task.streams import Streams
 
@@ -65,7 +64,7 @@ USES: dict[str, Callable[..., Use]] = {
 
 
 def hook(event: str, arguments: tuple[Any, ...]) -> None:
-    if event in USES and context.observer and not THREAD.is_busy:
+    if event in USES and observing.observer and not THREAD.is_busy:
         report(USES[event], arguments, sys._getframe().f_back)
 
 
@@ -76,7 +75,7 @@ class ObservedStat:
         functools.update_wrapper(self, STAT)
 
     def __call__(self, path: Any, **options: Any) -> os.stat_result:
-        if context.observer and not THREAD.is_busy and options.get("dir_fd") is None:
+        if observing.observer and not THREAD.is_busy and options.get("dir_fd") is None:
             report(lambda: (STATUS, path), (), sys._getframe().f_back)
         return STAT(path, **options)
 
@@ -104,7 +103,7 @@ def report(
         # It is a descriptor, or the operation is about to raise this error itself.
         return
 
-    current = context.observer
+    current = observing.observer
     if current and path:
         with observer.unobserved():
             current.see(kind, path, frame)
@@ -125,18 +124,18 @@ def begin(log: str | None) -> Observer:
     add_hook()
     started = Observer(log)
     replace_stat(STAT, OBSERVED_STAT)
-    context.observer = started
+    observing.observer = started
     return started
 
 
 def end() -> None:
-    context.observer = None
+    observing.observer = None
     replace_stat(OBSERVED_STAT, STAT)
 
 
 def end_loading(streams: Streams) -> str:
     """For a job file: returns the log so far, and sends further lines to the program."""
-    started = context.observer
+    started = observing.observer
     assert started and started.log, "`begin` comes first"
     started.watch(())
 

@@ -8,12 +8,11 @@ from __future__ import annotations
 
 import os
 import sys
-from typing import TYPE_CHECKING, NamedTuple, Sequence
+from typing import NamedTuple, Sequence
 
-from gristmill._checkpoint import claims, source_files
-
-if TYPE_CHECKING:
-    from gristmill._client.checkpoints import Checkpoint
+from gristmill._checkpoint import source_files
+from gristmill._client.checkpoints import Checkpoint
+from gristmill._plan import claims
 
 # The variables in which a script, a notebook of Jupyter, and one of VS Code have their paths.
 PATH_VARIABLES = ("__file__", "__session__", "__vsc_ipynb_file__")
