@@ -271,6 +271,29 @@ def test_what_a_function_writes_is_no_dependency(capfd: pytest.CaptureFixture[st
         assert paid.run(answers.map(tuple))[1] == 0
 
 
+@pytest.mark.each_version
+def test_a_file_that_only_stops_calls_is_no_dependency(kept: None) -> None:
+    def ask(n: int) -> Any:
+        if os.path.exists("outage") and n == 1:
+            raise ConnectionError
+        return n, uuid.uuid4().hex
+
+    def ask_or_not(n: int) -> Any:
+        try:
+            return ask(n)
+        except ConnectionError:
+            return None, uuid.uuid4().hex
+
+    numbers = gm.from_list([0, 1], parts=1)
+    paid = Paid()
+    put("outage", "")
+    assert paid.run(numbers.map(ask, on_error="skip")) == ([0], 1)
+    assert paid.run(numbers.map(ask_or_not, retries=1)) == ([0, None], 2)
+    os.remove("outage")
+    assert paid.run(numbers.map(ask, on_error="skip")) == ([0, 1], 1)
+    assert paid.run(numbers.map(ask_or_not, retries=1)) == ([0, 1], 2)
+
+
 def test_another_function_s_file_costs_no_call(kept: None) -> None:
     paid = Paid()
     numbers = gm.from_list([1, 2], parts=1).map(cached()).map(len)

@@ -18,7 +18,7 @@ import types
 import weakref
 from typing import Any, Hashable, Iterable, Iterator, NamedTuple, Sequence
 
-from gristmill._checkpoint import file_states, openers, source_files, task_files
+from gristmill._checkpoint import file_states, guards, openers, source_files, task_files
 from gristmill._checkpoint.file_states import (
     CONTENT,
     DATABASE,
@@ -168,6 +168,8 @@ class Observer:
         if not opener.frames or (is_read and opener.is_bystander):
             return
         if kind in (NAMES, STATUS) and opener.is_search:
+            return
+        if kind == STATUS and not opener.is_library and guards.is_guard(opener.user_frames):
             return
         if opener.is_library and self.is_of_library(path):
             return
