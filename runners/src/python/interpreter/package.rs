@@ -61,7 +61,7 @@ const EMBEDDED: Programs = package!(
     "_calls/": "__init__" "actor" "actors" "arguments" "attempts" "awaiting" "causes" "concurrent" "copies" "direct"
         "file_events" "function" "helpers" "opened" "outcomes" "partial" "rates" "released" "responses" "retry_on"
         "row_actors" "row_results" "runs" "saved" "service" "tables" "verdicts" "watch" "window";
-    "_checkpoint/": "__init__" "calls" "definitions" "file_states" "fingerprints" "library_state" "named_files"
+    "_checkpoint/": "__init__" "calls" "definitions" "file_states" "fingerprints" "guards" "library_state" "named_files"
         "observer" "observing" "openers" "records" "released_versions" "source_files" "task_files" "versions";
     "_client/": "__init__" "advice" "argument_types" "arrow_results" "attached" "call_counts" "cell_texts" "checkpoints"
         "cluster" "display" "doubts" "error_classes" "errors" "hints" "images" "paths" "places" "profile" "progress"
