@@ -337,16 +337,30 @@ def test_a_kept_class_that_changes_itself_is_closed(inbox: Inbox) -> None:
     assert inbox.numbers == [*range(9)]
 
 
-def test_a_checkpoint_does_not_keep_calls_whose_buffer_was_lost(inbox: Inbox) -> None:
-    upload = inbox.uploader()
-    inbox.is_open = False
-    with gm.local(checkpoint="kept"), pytest.raises(LookupError):
-        gm.from_list(range(9)).foreach(upload, stateful=False)
+def test_a_checkpoint_does_not_keep_calls_whose_buffer_was_lost() -> None:
+    log = os.path.abspath("log")
 
-    inbox.is_open = True
+    class Log:
+        """Its buffer is that of a library, where no job can see it."""
+
+        def __init__(self) -> None:
+            self.file = open(log, "a")  # noqa: SIM115
+
+        def __call__(self, n: int) -> None:
+            self.file.write(f"{n}\n")
+
+        def close(self) -> None:
+            if not os.path.exists(f"{log}.works"):
+                os._exit(1)
+            self.file.close()
+
+    with gm.local(checkpoint="kept"), pytest.raises(gm.TaskError):
+        gm.from_list(range(9)).foreach(Log, version="1")
+
+    Path("log.works").touch()
     with gm.local(checkpoint="kept"):
-        gm.from_list(range(9)).foreach(upload, stateful=False)
-    assert sorted(inbox.numbers) == [*range(9)]
+        gm.from_list(range(9)).foreach(Log, version="1")
+    assert sorted(map(int, Path(log).read_text().split())) == [*range(9)]
 
 
 def test_foreach_fails_if_an_instance_crashes_before_it_is_closed(inbox: Inbox) -> None:

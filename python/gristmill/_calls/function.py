@@ -140,9 +140,10 @@ class Function(NamedTuple):
     def buffers(self) -> bool:
         """Whether its calls are made for their effect, but may leave that to `close`.
 
-        A checkpoint cannot save such a call, because the instance may never be closed.
+        A checkpoint cannot save such a call, because the instance may never be closed. One with
+        state is closed within its task, so that task can be saved.
         """
-        return self.method == "foreach" and self.is_stateful is False and self.closes
+        return self.method == "foreach" and self.closes and not self.is_stateful
 
     def close_of(self, owner: object) -> UserFunction | None:
         """The method that closes an instance of its class, from that class or the instance."""
