@@ -8,6 +8,8 @@ use gristmill_engine::sizes::counted;
 use gristmill_proto::v1 as api;
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
+use super::report::shown_counters;
+
 /// Length of a bar: progress is reported in parts per million.
 const WHOLE: u64 = 1_000_000;
 
@@ -36,7 +38,7 @@ impl Bars {
 
     /// Redraws the bars for the job's state.
     pub(crate) fn show(&self, state: &str, job: &api::JobStatus) {
-        let counters = job.all_counters().into_iter().map(|(name, n)| format!(", {name} {n}"));
+        let counters = shown_counters(job).into_iter().map(|(name, n)| format!(", {name} {n}"));
         let waits = job.notices.first().map(|waits| format!("; waiting: {waits}")).unwrap_or_default();
         let pass = job.pass.as_ref().map(|pass| format!(" {}", pass.label)).unwrap_or_default();
         self.head.set_message(format!("{} is {state}{pass}{}{waits}", job.id, counters.collect::<String>()));

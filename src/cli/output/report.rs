@@ -165,6 +165,14 @@ fn remarks(report: &Report, list: Option<PathBuf>) -> Vec<String> {
     lines
 }
 
+/// The counters of a cluster's job, without the mark that only the Python package needs.
+#[cfg(feature = "cluster")]
+pub(crate) fn shown_counters(job: &gristmill_proto::v1::JobStatus) -> BTreeMap<String, i64> {
+    let mut counters = job.all_counters();
+    gristmill_engine::stats::intake::unmark(&mut counters);
+    counters
+}
+
 /// The line with a job's counters.
 pub(crate) fn counters_line(counters: &BTreeMap<String, i64>) -> String {
     let counters: Vec<_> = counters.iter().map(|(name, n)| format!("{name} {}", signed(*n))).collect();

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::json_array;
 use crate::cli::client::{ClusterArgs, WITHIN, answered, block_on, channel, finish};
 use crate::cli::output::failure::one_line;
+use crate::cli::output::report::shown_counters;
 use crate::cli::output::{Failure, format, output, stdout, table};
 use gristmill_cluster::control::figures;
 use gristmill_engine::sizes::{Size, counted};
@@ -111,7 +112,7 @@ fn as_json(job: &api::JobStatus) -> Value {
         "output": spec.output, "submitted_ms": job.submitted_ms, "started_ms": job.started_ms, "ended_ms": job.ended_ms,
         "maps": counts(job.maps.as_ref()), "reduces": counts(job.reduces.as_ref()), "input_bytes": job.input_bytes,
         "bad_records": job.bad_records, "output_records": job.output_records, "output_bytes": job.output_bytes,
-        "counters": job.all_counters(), "error": error, "retry_of": job.retry_of, "next": job.next,
+        "counters": shown_counters(job), "error": error, "retry_of": job.retry_of, "next": job.next,
         "notices": job.notices, "name": name(job), "functions": figures::summed(&job.functions),
         "heaviest": job.heaviest.iter().map(heavy).collect::<Vec<_>>(),
         "steps": job.steps.iter().map(step).collect::<Vec<_>>(), "parent": job.parent,
@@ -211,7 +212,7 @@ fn state_text(job: &api::JobStatus) -> String {
     rows.push(("pass of", job.parent.clone()));
     rows.extend(figures::summed(&job.functions).lines().into_iter().map(|line| ("function", line)));
 
-    let counters = job.all_counters().iter().map(|(name, n)| format!("{name}={n}")).collect::<Vec<_>>();
+    let counters = shown_counters(job).iter().map(|(name, n)| format!("{name}={n}")).collect::<Vec<_>>();
     rows.push(("counters", counters.join(" ")));
     rows.extend(job.notices.iter().map(|waits| ("waits", waits.clone())));
     if let Some(error) = &job.error {

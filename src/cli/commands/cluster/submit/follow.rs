@@ -14,7 +14,7 @@ use super::{Reporting, notes};
 use crate::cli::client::{Client, block_on, interrupts};
 use crate::cli::flags::ShowProgress;
 use crate::cli::output::bars::Bars;
-use crate::cli::output::report::counters_line;
+use crate::cli::output::report::{counters_line, shown_counters};
 use crate::cli::output::{Failure, say, stdout};
 use crate::client::ErrorKind;
 
@@ -67,7 +67,7 @@ fn report(status: &api::JobStatus, reporting: &mut Reporting) -> Result<(), Fail
     }
 
     let output = status.spec.as_ref().map_or("", |spec| &spec.output);
-    let counters = status.all_counters();
+    let counters = shown_counters(status);
     reporting.log(&format!("wrote {} to {output}", counted(status.output_records, "record")));
     if status.bad_records > 0 {
         let bad = counted(status.bad_records, "bad record");
