@@ -241,6 +241,35 @@ def test_other_ways_to_use_a_file(way: str) -> None:
         assert paid.run(answers) == ([read()], 1)
 
 
+@pytest.mark.slow
+@pytest.mark.one_version
+def test_the_readers_of_polars_are_seen() -> None:
+    polars = pytest.importorskip("polars")
+
+    def ask(way: str) -> Any:
+        readers = {
+            "file": lambda: polars.read_csv("rates.csv"),
+            "pattern": lambda: polars.scan_ndjson("lines/*.jsonl").collect(),
+            "folder": lambda: polars.read_parquet("table"),
+        }
+        frame = readers[way]()
+        frame.write_csv(f"{way}.log")
+        return frame["n"].sum(), uuid.uuid4().hex
+
+    def write(n: int) -> None:
+        put("rates.csv", f"n\n{n}\n")
+        put(f"lines/{n}.jsonl", '{"n": 1}\n')
+        polars.DataFrame({"n": [n]}).write_parquet("table/a.parquet")
+
+    os.mkdir("table")
+    paid = Paid()
+    answers = gm.from_list(["file", "pattern", "folder"], parts=1).map(ask, retries=1)
+    with gm.local(checkpoint="kept", threads=1):
+        for n, calls in [(1, 3), (1, 0), (2, 3)]:
+            write(n)
+            assert paid.run(answers) == ([n] * 3, calls)
+
+
 @pytest.mark.each_version
 def test_what_a_function_writes_is_no_dependency(capfd: pytest.CaptureFixture[str]) -> None:
     def ask(n: int) -> Any:

@@ -1,13 +1,15 @@
 """Passes what Python does with files to the `Observer` of the running job.
 
 An audit hook sees what is opened, listed and written. `os.stat`, behind `os.path.exists` and its
-kin, has no audit event, so it is wrapped while a job runs. Native code is seen by neither.
+kin, has no audit event, so it is wrapped while a job runs. Native code is seen by neither, but
+Polars passes each path through `os.path.expanduser`, which is wrapped too.
 """
 
 from __future__ import annotations
 
 import contextlib
 import functools
+import glob
 import os
 import sys
 import types
@@ -17,6 +19,7 @@ from typing import Any, Callable, Iterable, Iterator, Optional, Tuple
 from gristmill._checkpoint import observer, observing
 from gristmill._checkpoint.file_states import CONTENT, DATABASE, MATCHES, NAMES, STATUS
 from gristmill._checkpoint.observer import MADE, REMOVED, THREAD, Given, Observer
+from gristmill._checkpoint.openers import package_of
 from gristmill._checkpoint.task_files import WRITTEN
 from gristmill._task.frames import Up
 from gristmill._task.streams import Streams
@@ -25,6 +28,7 @@ from gristmill._task.streams import Streams
 Use = Optional[Tuple[str, Any]]
 WRITING_FLAGS = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_APPEND
 STAT = os.stat
+EXPAND_USER = os.path.expanduser
 # In the calling program: the misses that each `lru_cache` had when its last job ended, by `id`.
 MISSES: dict[int, int] = {}
 
@@ -83,6 +87,37 @@ class ObservedStat:
 OBSERVED_STAT = ObservedStat()
 
 
+@functools.wraps(EXPAND_USER)
+def observed_expand_user(path: Any) -> Any:
+    expanded = EXPAND_USER(path)
+    caller = sys._getframe().f_back
+    if observing.observer and not THREAD.is_busy and is_reader_of_polars(caller):
+        with observer.unobserved():
+            uses = uses_of_source(os.fsdecode(expanded))
+        for use in uses:
+            report(lambda *found: found, use, caller)
+    return expanded
+
+
+def is_reader_of_polars(frame: types.FrameType | None) -> bool:
+    while frame and package_of(frame) == "polars":
+        if frame.f_code.co_name.startswith(("read_", "scan_")):
+            return True
+        frame = frame.f_back
+    return False
+
+
+def uses_of_source(source: str) -> list[tuple[str, str]]:
+    """`source` is a file, a folder, a pattern or a URL."""
+    if "://" in source:
+        return []
+    if os.path.isdir(source):
+        source = os.path.join(source, "**")
+    elif os.path.exists(source) or not glob.has_magic(source):
+        return [(CONTENT, source)]
+    return [(MATCHES, source), *((CONTENT, path) for path in glob.glob(source, recursive=True))]
+
+
 def replace_stat(old: object, new: object) -> None:
     # Up to Python 3.10, `pathlib` has its own reference.
     for owner in (os, getattr(sys.modules.get("pathlib"), "_NormalAccessor", None)):
@@ -124,6 +159,8 @@ def begin(log: str | None) -> Observer:
     add_hook()
     started = Observer(log)
     replace_stat(STAT, OBSERVED_STAT)
+    if os.path.expanduser is EXPAND_USER:
+        os.path.expanduser = observed_expand_user
     observing.observer = started
     return started
 
@@ -131,6 +168,8 @@ def begin(log: str | None) -> Observer:
 def end() -> None:
     observing.observer = None
     replace_stat(OBSERVED_STAT, STAT)
+    if os.path.expanduser is observed_expand_user:
+        os.path.expanduser = EXPAND_USER
 
 
 def end_loading(streams: Streams) -> str:
