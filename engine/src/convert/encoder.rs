@@ -14,6 +14,8 @@ use crate::row::{Batch, OutputFormat, Value};
 
 /// Maximum number of Parquet files per task.
 const MAX_FILES: usize = 4;
+/// Flush threshold of gathered batches, in bytes.
+const GATHERED_BYTES: usize = 8 << 20;
 
 /// Turns the rows and batches of one task into the records that the conversion reads.
 pub struct Encoder {
@@ -31,6 +33,10 @@ pub struct Encoder {
     written: u64,
     /// The batches that have only metadata.
     metadata: Vec<Batch>,
+    /// Whether batches are divided among folders together. Unsorted rows would otherwise make many tiny batches.
+    pub(super) gathers: bool,
+    gathered: Vec<Batch>,
+    gathered_bytes: usize,
     buffer: Vec<u8>,
 }
 
@@ -53,6 +59,9 @@ impl Encoder {
             empty: None,
             written: 0,
             metadata: Vec::new(),
+            gathers: false,
+            gathered: Vec::new(),
+            gathered_bytes: 0,
             buffer: Vec::new(),
         }
     }
@@ -83,6 +92,7 @@ impl Encoder {
             return Ok(());
         }
 
+        self.flush(out)?;
         self.written += rows.len() as u64;
         if self.may_encode()
             && let Some(batch) = Batch::of_rows(rows)
@@ -134,6 +144,35 @@ impl Encoder {
         }
 
         self.stop_encoding(out)?;
+        if !self.gathers {
+            return self.store(batch, out);
+        }
+
+        let has_other_columns = self.gathered.first().is_some_and(|first| !first.is_like(batch));
+        if has_other_columns || self.gathered_bytes >= GATHERED_BYTES {
+            self.flush(out)?;
+        }
+        self.gathered_bytes += batch.size();
+        self.gathered.push(batch.clone());
+        Ok(())
+    }
+
+    /// Appends the gathered batches to `out`, so that no record has both earlier and later rows.
+    pub fn flush(&mut self, out: &mut Vec<u8>) -> Result<(), String> {
+        let batches = std::mem::take(&mut self.gathered);
+        self.gathered_bytes = 0;
+        if let Some(whole) = Batch::concatenated(&batches) {
+            return self.store(&whole, out);
+        }
+
+        for batch in &batches {
+            self.store(batch, out)?;
+        }
+        Ok(())
+    }
+
+    /// Stores a batch as one record for each folder, or else for each row.
+    fn store(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), String> {
         if self.format == OutputFormat::Parquet
             && let Some(batches) = folders::divide(batch, &self.partition_by)
         {
@@ -151,6 +190,7 @@ impl Encoder {
     /// Closes the open file, if any, and appends all remaining records to `out`.
     pub fn finish(&mut self, out: &mut Vec<u8>) -> Result<(), String> {
         let empty = self.empty.take();
+        self.flush(out)?;
         self.close(out)?;
 
         let needs_columns = self.written == 0 && self.format != OutputFormat::Jsonl;

@@ -156,7 +156,7 @@ impl Feeder {
             if self.needs_interpreter() {
                 file["earlier_files"] = files.into();
             } else {
-                self.router.outlet.end_files(files);
+                self.router.outlet.end_files(files, out)?;
             }
         }
 

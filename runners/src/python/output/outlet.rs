@@ -113,9 +113,15 @@ impl Outlet {
     }
 
     /// Notes that it has got all output of this many files, and none of the later ones.
-    pub(crate) fn end_files(&mut self, files: u32) {
-        let output_len = self.encoder.as_ref().map_or(self.file_ends.text_bytes, Encoder::written);
-        self.file_ends.found.push(FileEnd { files, output_len });
+    pub(crate) fn end_files(&mut self, files: u32, out: &mut Vec<u8>) -> Result<(), String> {
+        let mut output_len = self.file_ends.text_bytes;
+        if let Some(encoder) = &mut self.encoder {
+            encoder.flush(out)?;
+            output_len = encoder.written();
+        }
+
+        self.file_ends.found.push(FileEnd::new(files, output_len));
+        Ok(())
     }
 
     fn packs(&self) -> bool {
