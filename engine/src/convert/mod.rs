@@ -125,7 +125,9 @@ impl RowFlags {
     /// The encoder for a task of a job with an output format. `compress` is the output's codec, if known.
     pub fn encoder(&self, compress: Option<Compression>) -> Option<Encoder> {
         let format = self.table.format?;
-        Some(Encoder::new(format, compress, self.table.partition_by.clone(), self.table.bounds()))
+        let mut encoder = Encoder::new(format, compress, self.table.partition_by.clone(), self.table.bounds());
+        encoder.gathers = self.table.gathers_parts && format == OutputFormat::Parquet;
+        Some(encoder)
     }
 
     /// Whether the user has given none of the flags.
