@@ -313,11 +313,19 @@ pub type Input<'i> = dyn FnMut(&mut dyn Write) -> Result<(), Error> + 'i;
 
 /// A point at which a mapper has written all output of its first files, and none of the later ones.
 #[derive(Clone, Copy, Debug, serde::Serialize, serde::Deserialize)]
+#[non_exhaustive]
 pub struct FileEnd {
     /// Number of these files.
     pub files: u32,
     /// Length of their output: rows with an output format, and otherwise bytes.
     pub output_len: u64,
+}
+
+impl FileEnd {
+    /// The end of the first `files` files, whose output has this length.
+    pub fn new(files: u32, output_len: u64) -> Self {
+        Self { files, output_len }
+    }
 }
 
 /// User code that runs one attempt. Dropping it ends the code and all processes that it started.

@@ -445,8 +445,7 @@ impl<'t> Task<'t> {
             }
             Up::FileEnd => {
                 let files = payload.first_chunk().ok_or_else(|| failed(frame.unexpected()))?;
-                self.feeder.router.outlet.end_files(u32::from_le_bytes(*files));
-                Ok(())
+                self.feeder.router.outlet.end_files(u32::from_le_bytes(*files), out).map_err(failed)
             }
             Up::Lines => {
                 self.feeder.router.outlet.file_ends.text_bytes += payload.len() as u64;
