@@ -17,6 +17,7 @@ from gristmill._checkpoint.records import Producers, RecordCode
 from gristmill._client.checkpoints import Checkpoint, digest
 from gristmill._client.stored import Stored
 from gristmill._operators.base import Operator
+from gristmill._operators.declared import Declared
 from gristmill._plan import claims, homes
 from gristmill._plan.planner import Planner
 
@@ -204,6 +205,10 @@ def code_in(stored: Stored) -> RecordCode:
 
 def code_from(operator: Operator) -> RecordCode:
     """The code that an operator may add to its records."""
+    # It only checks its records against the user's models.
+    if isinstance(operator, Declared):
+        return RecordCode()
+
     producers = Producers()
     for argument in operator.arguments:
         call = argument
