@@ -68,6 +68,20 @@ def test_a_script_that_is_both_renamed_and_edited_is_refused_with_a_way_out() ->
     assert run("shop/b.py", "two") == ""
 
 
+def test_a_namesake_on_another_machine_is_not_taken_for_a_move(monkeypatch: pytest.MonkeyPatch) -> None:
+    run("ann/job.py", "one")
+    shutil.rmtree("ann")
+    monkeypatch.setattr(os, "getuid", lambda: -1)
+    with pytest.raises(ValueError, match="is not here; if this is another function, give it another version"):
+        run("bob/job.py", "two")
+
+
+def test_two_scripts_that_miss_each_other_s_claims_share_no_line() -> None:
+    first = run("shop/a.py", "one")
+    os.remove("shop/kept/_claims/first/claims.json")
+    assert run("shop/b.py", "two") != first
+
+
 @pytest.mark.parametrize("way_out", [os.remove, lambda path: Path(path).write_text("two")])
 def test_an_edit_of_one_of_two_twins_is_refused_with_a_way_out(way_out) -> None:
     assert run("shop/a.py", "one") == run("shop/b.py", "one", rest="more") == ""

@@ -20,6 +20,8 @@ from gristmill._client.cluster import Cluster
 Claims = List[Dict[str, str]]
 FOLDER = "_claims"
 FILE = "claims.json"
+# How the names of the marks of `is_first` begin.
+MARK = "first-"
 
 
 @contextlib.contextmanager
@@ -81,8 +83,29 @@ def claims_in(path: str) -> Claims:
         return []
     except (ValueError, TypeError):
         raise ValueError(
-            f"a file {FILE} in the checkpoint's folder {FOLDER} is damaged: {path}; delete it"
+            f"a file {FILE} in the checkpoint's folder {FOLDER} is damaged: {path}; delete it, "
+            "after which the calls of its function may be repeated"
         ) from None
+
+
+def is_first(checkpoint: Checkpoint, identity: str, name: str) -> bool:
+    """Whether no other name has asked this for an identity.
+
+    A store has no locks. But each leaves a mark before it looks, so at most one sees no other.
+    """
+    folder = os.path.join(checkpoint.folder, FOLDER, identity)
+    if checkpoint.cluster:
+        with tempfile.TemporaryDirectory() as local:
+            path = os.path.join(local, MARK + name)
+            open(path, "wb").close()
+            checkpoint.cluster.ask({"put": [folder, [path]]})
+        names = list(checkpoint.cluster.sizes(folder))
+    else:
+        names = []
+        with contextlib.suppress(OSError):
+            open(os.path.join(folder, MARK + name), "wb").close()
+            names = os.listdir(folder)
+    return all(other == MARK + name for other in names if other.startswith(MARK))
 
 
 def suffix_for_docstrings(checkpoint: Checkpoint, identity: str, docstrings: str) -> str:

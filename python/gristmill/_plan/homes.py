@@ -33,6 +33,8 @@ class Home(NamedTuple):
     code: str
     # The suffix of its identity, which is empty for the first line.
     line: str = ""
+    # The user and the machine. The files of others seem to be gone, but may only be out of sight.
+    account: str = ""
 
 
 def path_of(modules: Sequence[str]) -> str:
@@ -50,11 +52,11 @@ def line_of(checkpoint: Checkpoint, identity: str, path: str, code: str, title: 
     folder = None if checkpoint.cluster else os.path.realpath(checkpoint.folder)
     relative = os.path.relpath(path, folder) if path and folder else ""
     source = source_files.source_of(path).digest if path else ""
-    home = Home(path, relative, source, code)
+    home = Home(path, relative, source, code, account=f"{os.getuid()}@{os.uname().nodename}")
 
     with claims.editing(checkpoint, identity) as stored:
         homes = [Home(*(claim.get(name, "") for name in Home._fields)) for claim in stored]
-        homes = Lines(homes, checkpoint, folder, title).with_home(home)
+        homes = Lines(homes, checkpoint, identity, folder, title).with_home(home)
         if homes[-1]._asdict() not in stored or len(homes) != len(stored):
             stored[:] = [known._asdict() for known in homes[-MAX_HOMES:]]
     return homes[-1].line
@@ -62,10 +64,16 @@ def line_of(checkpoint: Checkpoint, identity: str, path: str, code: str, title: 
 
 class Lines:
     def __init__(
-        self, homes: list[Home], checkpoint: Checkpoint, folder: str | None, title: str
+        self,
+        homes: list[Home],
+        checkpoint: Checkpoint,
+        identity: str,
+        folder: str | None,
+        title: str,
     ) -> None:
         self.homes = homes
         self.checkpoint = checkpoint
+        self.identity = identity
         self.folder = folder
         self.title = title
 
@@ -91,11 +99,11 @@ class Lines:
             line = earlier.line
         elif twins:
             line = twins[-1].line
-        elif others:
-            self.check_stranger(new)
-            line = source_files.digest(ascii((new, others)).encode())
         else:
-            line = ""
+            self.check_stranger(new)
+            line = source_files.digest(ascii((new.path, new.code)).encode())
+            if not others and claims.is_first(self.checkpoint, self.identity, line):
+                line = ""
         return [*others, new._replace(line=line)]
 
     def predecessor_of(self, new: Home) -> Home | None:
@@ -113,7 +121,8 @@ class Lines:
         if any(home.code == new.code for home in self.homes):
             return None
         name = os.path.basename(new.path)
-        namesakes = [home for home in gone if os.path.basename(home.path) == name]
+        own = [home for home in gone if home.account == new.account]
+        namesakes = [home for home in own if os.path.basename(home.path) == name]
         return namesakes[0] if len({home.line for home in namesakes}) == 1 else None
 
     def renamed_among(self, gone: list[Home], new: Home) -> Home | None:
@@ -152,6 +161,7 @@ class Lines:
             if new.path and self.is_gone(home):
                 raise ValueError(
                     f"{self.title} has saved calls from {home.path}, which defined it differently "
-                    "and is gone; if this is another function, give it another version; to keep "
-                    f"the calls, run this code once as {self.location_of(home)}, and then rename it"
+                    "and is not here; if this is another function, give it another version; "
+                    f"to keep the calls, run this code once as {self.location_of(home)}, and then "
+                    "rename it"
                 )
