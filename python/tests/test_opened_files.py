@@ -372,7 +372,7 @@ SHOP = """\
 import functools, pathlib, uuid
 @functools.lru_cache(None)
 def prompt(): return (pathlib.Path(__import__("shop").__path__[0]) / "prompt.txt").read_text()
-def ask(n): return prompt(), uuid.uuid4().hex
+def ask(n): return pathlib.Path(__import__("shop").__path__[0], "mark").exists() and prompt(), uuid.uuid4().hex
 """
 
 
@@ -380,18 +380,19 @@ def ask(n): return prompt(), uuid.uuid4().hex
 def test_calls_on_a_cluster_follow_a_shipped_file(store: Path, tmp_path: Path) -> None:
     place = CONNECT.replace(")", f", checkpoint='ann/{tmp_path.name}/kept')")
     put("shop/__init__.py", SHOP)
+    put("shop/mark", "")
     code = f"""
         import json, pathlib, shop
         {place}
         runs = []
-        for prompt, count in [("one", 2), ("one", 3), ("two", 3)]:
+        for prompt, count in [("one", 2), ("one", 3), ("two", 3), ("one", 3)]:
             pathlib.Path("shop/prompt.txt").write_text(prompt)
             runs.append(gm.from_list(range(count), parts=1).map(shop.ask, retries=1).collect())
         print(json.dumps(runs))
     """
     with script(textwrap.dedent(code)) as process:
-        first, second, third = json.load(process.stdout)
-    assert second[:2] == first
+        first, second, third, fourth = json.load(process.stdout)
+    assert second[:2] == first and fourth == second
     assert [text for text, _ in second + third] == ["one"] * 3 + ["two"] * 3
 
 

@@ -95,11 +95,17 @@ def state_of_file(kind: str, path: str) -> str:
     status = os.stat(path)
     if not stat.S_ISREG(status.st_mode):
         return stat.filemode(status.st_mode)[0]
-    if kind == STATUS or status.st_size > MAX_HASHED_BYTES:
+    if (kind == STATUS or status.st_size > MAX_HASHED_BYTES) and not is_shipped(path):
         return f"{status.st_size} {status.st_mtime_ns}"
     if kind == SOURCE:
         return source_files.source_of(path).digest[:STORED_DIGITS]
     return named_files.digest_of_content(named_files.Status.of(path, status))[:STORED_DIGITS]
+
+
+def is_shipped(path: str) -> bool:
+    """Whether a file is a job's own copy, whose modification time is only that of the copying."""
+    folder = process.shipped_folder
+    return bool(folder) and os.path.realpath(path).startswith(folder + os.sep)
 
 
 def state_of_database(path: str) -> str:
