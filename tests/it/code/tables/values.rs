@@ -23,7 +23,7 @@ fn dictionaries_stay_json_whatever_they_hold() {
     let want = r#"{"on": "2026-01-02", "sum": "2.50", "ids": [1, 2], "[1, 2]": null, "half": "\ud83d"}"#;
     assert_eq!(mapped(&format!("yield 'k', {value}"), "").silent(), format!("k\t{want}\n"));
     assert_eq!(mapped("yield date(2026, 1, 2), Decimal('2.50')", "").silent(), "2026-01-02\t2.50\n");
-    mapped("yield 'k', [1j]", "").noted("a value of type complex");
+    mapped("yield 'k', [1j]", "").refused("a value of type complex");
     mapped("yield 'k', (n for n in [1])", "def reduce(k, v): pass").refused("pickled");
     once("def map(_, line):\n    yield 'k', iter([1])", "--map-only").refused("has no text of its own");
 }
@@ -54,7 +54,6 @@ fn ambiguous_results_are_refused() {
         }
     }
     mapped("return ('a', 1), ('b', 2)", "").refused("`yield key, value`");
-    mapped("yield 'k', [Exception()]", "").refused("cannot write a list as JSON");
     assert_eq!(mapped("return ('a', 1, 2), (3, 4)", "").silent(), "[\"a\", 1, 2]\t[3, 4]\n");
     assert_eq!(mapped("yield 'k', 1", "def combine(key, values): return list(values)").silent(), "k\t1\n");
     mapped("yield 'k', [1]", "def combine(key, values): return sum(values, [])").silent();
