@@ -68,13 +68,13 @@ const EMBEDDED: Programs = package!(
         "record_table" "sequence" "session" "spellings" "stored" "stream" "tables" "user_tracebacks" "value_types";
     "_codec/": "__init__" "array_columns" "arrow" "batches" "blocks" "cast_columns" "casts" "cells" "classes" "columns"
         "conversions" "declared_columns" "declared_results" "detached" "flat_results" "held_values" "inference"
-        "key_kinds" "keys" "large_group" "libraries" "moments" "nearest" "nested" "readings" "results" "schemas"
+        "key_kinds" "keys" "large_group" "libraries" "moments" "nearest" "nested" "readings" "results" "rules" "schemas"
         "series" "tables" "tags" "tensors" "types" "values" "zones";
     "_connectors/": "__init__" "files" "fragments" "sink";
     "_dataset/": "__init__" "across_rows" "actions" "annotations" "arguments" "base" "cast_types" "check" "dataset"
         "declarations" "file_heads" "given_records" "iteration" "joins" "keys_method" "keywords" "known_columns"
         "options" "reading" "reprs" "result" "saved_calls" "service_options" "sources" "splits" "table" "totals"
-        "write_options" "writers";
+        "value_rules" "write_options" "writers";
     "_job_file/": "__init__" "check" "counter_names" "fingerprints" "job" "operators" "shadowed_builtins" "state"
         "steps";
     "_operators/": "__init__" "addition" "base" "batches" "chains" "choosing" "columns" "combine" "declared" "each"
