@@ -138,6 +138,36 @@ def test_a_second_run_counts_its_failures_against_all_records(where: str, format
             failures(800)
 
 
+def test_calls_that_are_out_of_date_do_not_count_as_successes() -> None:
+    prompt = Path("prompt").absolute()
+
+    def ask(n: int) -> int:
+        if prompt.read_text() == "bad" and n % 7 == 0:
+            raise ValueError("refused")
+        return n
+
+    numbers = gm.from_list(range(200), parts=1).map(ask, concurrency=1, on_error="skip", max_failures=0.1)
+    with gm.local(checkpoint="kept"):
+        prompt.write_text("good")
+        assert numbers.count() == 200
+        prompt.write_text("bad")
+        with pytest.raises(gm.JobError, match="stops at max_failures"):
+            numbers.count()
+
+
+def test_a_halved_batch_depends_on_the_files_of_its_halves() -> None:
+    prompt = Path("prompt").absolute()
+
+    async def ask(numbers: list[int]) -> list[str]:
+        return [prompt.read_text() * (n // n) for n in numbers]
+
+    answers = gm.from_list([0, 1], parts=1).map_batches(ask, on_error="skip")
+    with gm.local(checkpoint="kept"):
+        for text in ("old", "newer"):
+            prompt.write_text(text)
+            assert answers.collect() == [text]
+
+
 def test_a_job_file_repeats_a_task_after_an_outage_but_not_for_a_malformed_record() -> None:
     Path("in").mkdir()
     Path("in/a.txt").write_text("1\n")

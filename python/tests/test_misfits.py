@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import dataclasses
+import enum
 import os
 import time
-from typing import Any, Callable, Dict, List, NamedTuple, Optional
+from typing import Any, Callable, Dict, List, Literal, NamedTuple, Optional, Union
 
 import gristmill as gm
 import pyarrow as pa
 import pytest
+from conftest import choose
 from test_calls import noted, notes
 
 ROWS = [{"n": n} for n in range(3)]
@@ -149,3 +151,62 @@ def test_a_model_requires_its_columns_but_a_dictionary_of_types_does_not() -> No
         assert scores_of(rows.map(dict, returns=model, on_error="skip")) == [1]
         with pytest.raises(ValueError, match="no column 'score', which returns requires"):
             rows.map_batches(lambda _: pa.table({"reason": ["none"]}), returns=model).collect()
+
+
+class Mood(enum.Enum):
+    GLAD = "glad"
+
+
+def constrained(name: str) -> tuple[Any, Any, Any]:
+    """An annotation, a value that fits it, and one that only has its type."""
+    plain = {
+        "literal": (Optional[Literal["yes", "no"]], "no", "maybe"),
+        "enum": (List[Mood], [Mood.GLAD, "glad"], ["glad", "sad"]),
+        "fields": ({"votes": Dict[str, Literal[1, 2]]}, {"votes": {"ann": 2}}, {"votes": {"ann": 3}}),
+        "choices": (Union[Literal[0], Literal[1]], "1", 2),
+    }
+    if name in plain:
+        return plain[name]
+
+    pydantic = pytest.importorskip("pydantic", minversion="2")
+
+    class Rating(pydantic.BaseModel):
+        stars: int = pydantic.Field(le=5)
+        reason: str = ""
+
+        @pydantic.field_validator("reason")
+        @classmethod
+        def is_polite(cls, reason: str) -> str:
+            assert "!" not in reason
+            return reason
+
+    return {
+        "constraint": (Rating, {"stars": 5}, {"stars": 6}),
+        "validator": (List[Rating], [Rating(stars=1)], [{"stars": 1, "reason": "bad!"}]),
+        "annotated": (pydantic.conint(gt=0), 1, 0),
+    }[name]
+
+
+@pytest.mark.parametrize("format_", [None, "pyarrow"])
+@pytest.mark.parametrize("name", ["literal", "enum", "fields", "choices", "constraint", "validator", "annotated"])
+def test_a_value_that_its_annotation_excludes_is_a_failed_call(name: str, format_: str | None) -> None:
+    returns, good, bad = constrained(name)
+    answers = [good, bad, None]
+
+    def answer(given: Any) -> Any:
+        return [answers[n] for n in given["n"].to_pylist()] if format_ else answers[given["n"]]
+
+    rows = gm.from_list(pa.Table.from_pylist(ROWS), parts=1)
+    with gm.in_process():
+        assert [row["n"] for row in rows.with_column("answer", answer, format=format_, returns=returns, on_error="skip")] == [0, 2]
+        with pytest.raises(ValueError, match="returns does not allow"):
+            rows.with_column("answer", answer, format=format_, returns=returns).collect()
+
+
+@pytest.mark.parametrize("where", ["local", pytest.param("cluster", marks=pytest.mark.slow)])
+def test_a_model_checks_the_rows_of_a_table_in_another_interpreter(where: str, request: pytest.FixtureRequest) -> None:
+    model, _, _ = constrained("constraint")
+    rows = gm.from_list(pa.table({"stars": [5, 6]}), parts=1)
+    with choose(where, request):
+        checked = rows.map_batches(lambda batch: batch, format="pyarrow", returns=List[model], on_error="skip", interpreters=1)
+        assert checked.collect() == [{"stars": 5, "reason": None}]

@@ -448,6 +448,8 @@ class Concurrent:
                     parts.append(part.results)
                     tally = part.scope.take()
                     scope.add(tally)
+                    if part.scope.opened:
+                        scope.opened = {**(scope.opened or {}), **part.scope.opened}
 
             if not parts:
                 self.service.give_up(skip_reason)

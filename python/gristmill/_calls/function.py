@@ -19,6 +19,7 @@ from gristmill._codec.batches import formatted
 from gristmill._codec.declared_results import Returns
 from gristmill._codec.flat_results import items_of
 from gristmill._codec.results import results_of_batch, results_of_group
+from gristmill._codec.rules import Rule
 from gristmill._codec.schemas import Columns, as_received, formatted_with
 from gristmill._codec.tables import FailedRow, fields_of, missing_column
 from gristmill._script.failures import UserError
@@ -88,6 +89,8 @@ class Function(NamedTuple):
     max_failures: float | None = None
     # The columns that the user has declared for its results.
     returns: Columns | None = None
+    # The values that `returns` allows in a row of them.
+    rule: Rule | None = None
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Leaves out the fields that workers of earlier releases do not know, if they are unset."""
@@ -196,7 +199,7 @@ class Function(NamedTuple):
         if self.returns is None:
             return results_of
 
-        returns = Returns(self.returns, is_whole_row=self.column is None)
+        returns = Returns(self.returns, is_whole_row=self.column is None, rule=self.rule)
 
         def checked(record: Record, value: Any) -> Records:
             results = results_of(record, value)

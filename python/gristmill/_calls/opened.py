@@ -45,19 +45,21 @@ def with_files(streams: Streams, ticket: int, files: Files, values: Sequence[Any
     return [[files, value] for value in values]
 
 
-def take(streams: Streams, table_id: int, arguments: Sequence[bytes]) -> list[Any]:
-    """Like `tables.take`, but only calls whose files are unchanged."""
+def take(streams: Streams, table_id: int, arguments: Sequence[bytes]) -> tuple[list[Any], int]:
+    """Like `tables.take`, but only calls whose files are unchanged. Also counts the others."""
     values = tables.take(streams, table_id, arguments)
     if list not in map(type, values):
-        return values
+        return values, 0
 
+    stale_count = 0
     indexes = stale_among(streams, values, range(len(values)))
     while indexes:
         taken = tables.take(streams, table_id, [arguments[index] for index in indexes])
+        stale_count += len(taken)
         for index, value in zip(indexes, taken):
             values[index] = value
         indexes = stale_among(streams, values, indexes[: len(taken)]) + indexes[len(taken) :]
-    return values
+    return values, stale_count
 
 
 def stale_among(streams: Streams, values: list[Any], indexes: Sequence[int]) -> list[int]:

@@ -167,6 +167,8 @@ class SavedCalls:
         self.ahead: deque[Any] = deque()
         self.has_reused = False
         self.reused = 0
+        # The calls that were taken but not used, and that the program still counts as reused.
+        self.passed_over = 0
         # For `map_batches`: the numbers of the batches that were looked up, and of their rows.
         self.batches = 0
         self.batched_rows = 0
@@ -277,6 +279,7 @@ class SavedCalls:
                 one_record = records[index : index + 1]
                 # A later call for the same argument may have given an answer.
                 while value is not MISSING and not self.is_usable(one_record, value):
+                    self.passed_over += 1
                     (value,) = self.take_values(one_record, position)
                 values[index] = value
 
@@ -284,17 +287,21 @@ class SavedCalls:
         return values
 
     def take_values(self, records: Any, position: str) -> list[Any]:
-        streams = self.task.streams
         (table_id, table), *others = self.listing.usable
-        values = opened.take(streams, table_id, self.arguments_in(table, records, position))
+        values = self.take_from(table_id, self.arguments_in(table, records, position))
         for table_id, table in others:
             indexes = [index for index, value in enumerate(values) if value is MISSING]
             wanted = self.arguments_in(table, records, position) if indexes else []
             while indexes:
-                taken = opened.take(streams, table_id, [wanted[index] for index in indexes])
+                taken = self.take_from(table_id, [wanted[index] for index in indexes])
                 for index, value in zip(indexes, taken):
                     values[index] = value
                 del indexes[: len(taken)]
+        return values
+
+    def take_from(self, table_id: int, wanted: Sequence[bytes]) -> list[Any]:
+        values, stale_count = opened.take(self.task.streams, table_id, wanted)
+        self.passed_over += stale_count
         return values
 
     def may_be_unusable(self, records: Any, values: list[Any]) -> bool:
@@ -384,6 +391,9 @@ class SavedCalls:
         """For how many records the tasks on this machine have reused calls since one last asked."""
         ids = [table_id for table_id, _ in self.listing.usable]
         calls: int = tables.ask_about(self.task.streams, {"reused": ids}) if ids else 0
+        unused = min(calls, self.passed_over)
+        self.passed_over -= unused
+        calls -= unused
         if not self.batches:
             return calls
         return calls * self.batched_rows // self.batches

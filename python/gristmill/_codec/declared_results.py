@@ -21,6 +21,7 @@ from gristmill._codec.declared_columns import (
     with_dictionaries,
 )
 from gristmill._codec.nearest import as_list, as_rows
+from gristmill._codec.rules import Rule, check_for
 from gristmill._codec.schemas import Columns
 from gristmill._codec.tables import FailedRow, Unsettled, Whole, fields_of
 
@@ -110,9 +111,10 @@ def converter_for(field: pa.Field) -> Converter:
 class Returns:
     """Its methods raise a ValueError or a TypeError for a result that does not fit."""
 
-    def __init__(self, columns: Columns, is_whole_row: bool) -> None:
+    def __init__(self, columns: Columns, is_whole_row: bool, rule: Rule | None = None) -> None:
         """`is_whole_row` means that the function makes all columns, and not just these."""
         self.is_whole_row = is_whole_row
+        self.check_values = check_for(rule) if rule else None
         self.fields = declared_fields(columns)
         self.marked = marked_fields(columns)
         self.required = [name for name, field in self.marked.items() if is_required(field)]
@@ -124,11 +126,11 @@ class Returns:
     def convert_row(self, record: Any) -> dict[str, Any]:
         row = fields_of(record)
         cells = {name: convert(row.get(name)) for name, convert in self.converters.items()}
-        if not self.is_whole_row:
-            return {**row, **cells}
-
-        self.check_names(row)
-        return cells
+        if self.is_whole_row:
+            self.check_names(row)
+        if self.check_values:
+            self.check_values(record)
+        return cells if self.is_whole_row else {**row, **cells}
 
     def check_names(self, names: Collection[str]) -> None:
         for name in names:
@@ -161,6 +163,11 @@ class Returns:
             may_lack_parts = name in self.marked and array.type != field.type
             arrays[name] = declared_cast(self.marked[name] if may_lack_parts else field, array)
             fields[name] = field.with_type(arrays[name].type)
+
+        if self.check_values:
+            returned = [name for name in self.fields if name in batch.schema.names]
+            for row in as_rows(batch.select(returned)):
+                self.check_values(row)
 
         names = list(self.fields if self.is_whole_row else arrays)
         schema = pyarrow.schema([fields[name] for name in names], batch.schema.metadata)
@@ -203,7 +210,8 @@ class Returns:
     def fit(self, results: Iterable[Any]) -> bool:
         try:
             self.check_all(results)
-        except (TypeError, ValueError):
+        except Exception:
+            # A validator may raise anything.
             return False
         return True
 

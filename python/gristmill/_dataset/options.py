@@ -14,6 +14,7 @@ from gristmill._dataset.arguments import known_format
 from gristmill._dataset.declarations import columns_returned, names_read
 from gristmill._dataset.keywords import Keywords
 from gristmill._dataset.service_options import with_service_options
+from gristmill._dataset.value_rules import rule_of_rows
 from gristmill._plan.captures import FunctionCapture, is_async
 from gristmill._plan.class_arguments import check_arguments, has_callable_instances
 from gristmill._plan.nodes import Call
@@ -269,6 +270,7 @@ def call_of(
     has_options = bool(other_options) or described.reads is not None
     is_plain = not (has_options or described.arguments or described.is_async)
     returns = columns_returned(operation, options.get("returns"), column)
+    described = described._replace(rule=rule_of_rows(operation, options.get("returns"), column))
     return Call(described, capture, is_plain, required(options), returns)
 
 

@@ -390,7 +390,7 @@ def returns_in(later: Sequence[Operator]) -> Returns | None:
     """The types that a function has declared, given the operators after it."""
     for operator in later:
         if isinstance(operator, Declared):
-            return Returns(operator.columns, operator.is_whole_row)
+            return Returns(operator.columns, operator.is_whole_row, operator.rule)
         if calls_functions(operator):
             break
     return None

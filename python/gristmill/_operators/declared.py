@@ -13,6 +13,7 @@ from gristmill._calls.function import Function
 from gristmill._codec import arrow, schemas
 from gristmill._codec.batches import formatted
 from gristmill._codec.declared_results import PYTHON_TYPES, Returns, declared_fields
+from gristmill._codec.rules import Rule
 from gristmill._codec.schemas import Columns
 from gristmill._codec.tables import Whole, fields_of
 from gristmill._operators.base import Operator
@@ -26,21 +27,24 @@ ROWS = 8192
 def operator_for(function: Function, returns: Columns) -> Operator:
     """The operator that follows a function whose results have these columns."""
     is_whole_row = function.column is None
+    # Arguments are part of a task's fingerprint, so pass only those that are needed.
+    rule = (function.rule,) if function.rule else ()
     if function.is_batched:
-        return DeclaredBatches(returns, is_whole_row)
-    return DeclaredRows(returns) if is_whole_row else DeclaredCells(returns)
+        return DeclaredBatches(returns, is_whole_row, *rule)
+    return DeclaredRows(returns, *rule) if is_whole_row else DeclaredCells(returns, *rule)
 
 
 class Declared(Operator):
     plan_version = 11
 
-    def __init__(self, columns: Columns, is_whole_row: bool) -> None:
+    def __init__(self, columns: Columns, is_whole_row: bool, rule: Rule | None = None) -> None:
         """`is_whole_row` means that the function makes all columns, and not just these."""
         self.columns = columns
         self.is_whole_row = is_whole_row
+        self.rule = rule
 
     def begin(self) -> None:
-        self.returns = Returns(self.columns, self.is_whole_row)
+        self.returns = Returns(self.columns, self.is_whole_row, self.rule)
 
     def write(self, records: Records) -> None:
         self.out.write(self.converted(records))
@@ -54,8 +58,8 @@ class Declared(Operator):
 class DeclaredRows(Declared):
     """Follows `map` or `flat_map`."""
 
-    def __init__(self, columns: Columns) -> None:
-        super().__init__(columns, is_whole_row=True)
+    def __init__(self, columns: Columns, rule: Rule | None = None) -> None:
+        super().__init__(columns, is_whole_row=True, rule=rule)
 
 
 class DeclaredCells(Declared):
@@ -64,8 +68,8 @@ class DeclaredCells(Declared):
     takes_views = True
     calls = True
 
-    def __init__(self, columns: Columns) -> None:
-        super().__init__(columns, is_whole_row=False)
+    def __init__(self, columns: Columns, rule: Rule | None = None) -> None:
+        super().__init__(columns, is_whole_row=False, rule=rule)
 
 
 class DeclaredBatches(Declared):

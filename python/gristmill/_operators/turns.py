@@ -64,6 +64,10 @@ class Turn(Writer):
 
     def watch(self, window: Helpers, records: Iterator[Record]) -> None:
         """Writes records one by one, until a call has waited or enough have not."""
+        # Calls that a checkpoint saves directly bypass the stage, and so cannot be timed.
+        if window.direct:
+            self.is_costly = True
+
         while self.calls_to_watch and not self.is_costly:
             first = list(islice(records, 1))
             if not first:
