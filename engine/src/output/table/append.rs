@@ -102,7 +102,7 @@ pub struct Append {
     pub(super) earlier: BTreeMap<String, u64>,
     /// The batches whose inputs a job that replaces partitions reads again, or finds merged into others.
     pub(super) reread: BTreeSet<u64>,
-    /// The batches that the job reads in full, and that have a changed input, whose name is the value.
+    /// The batches that must lose all of their rows, because they have a changed input, whose name is the value.
     pub(super) corrected: BTreeMap<u64, String>,
     /// The table's own folder, if it is on this machine.
     pub(super) home: String,

@@ -22,7 +22,7 @@ mod upstream;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::append::Removal;
-use super::ledger::{Known, Ledger, PARTLY_READ, UNTRACED, stamp};
+use super::ledger::{FIRST_NUMBERED, Known, Ledger, PARTLY_READ, UNTRACED, stamp};
 use super::{Append, Changed, Choices, Table};
 use crate::error::Advice;
 use crate::mem::digest::Digest;
@@ -266,7 +266,9 @@ impl<'t> Selection<'t> {
 
         self.append.reread = self.forget(|name| names.contains(name));
         let partly_read = self.ledger.traced_batches();
-        self.append.corrected.retain(|batch, _| !partly_read.contains(batch));
+
+        // Earlier releases let a job replace the partitions of one of a night's files.
+        self.append.corrected.retain(|batch, _| *batch >= FIRST_NUMBERED || !partly_read.contains(batch));
     }
 
     /// Lets the job replace the batches of all stale inputs.

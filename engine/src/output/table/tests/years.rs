@@ -126,6 +126,14 @@ fn a_late_row_does_not_replace_its_day() {
 }
 
 #[test]
+fn a_mixed_row_that_moves_to_another_day_is_not_doubled() {
+    let mut world = one_night(true);
+    world.write("/p/logs/1", &[(3, 1)]);
+    let replacing = Choices { replaces_partitions: true, ..plain() };
+    assert_refused(world.run("/p/logs/1", SALES, &replacing), "--changed redo");
+}
+
+#[test]
 fn an_input_is_dropped_only_with_those_that_share_its_rows() {
     let drop_inputs = |paths: &[&str]| Care::DropInputs(paths.iter().map(ToString::to_string).collect());
     let mut world = one_night(false);
