@@ -4,7 +4,7 @@
 use super::Selection;
 use crate::error::Advice;
 use crate::output::table::ledger::{Known, UNTRACED};
-use crate::output::table::listed::is_versioned;
+use crate::output::table::listed::split_extension;
 use crate::output::table::{Action, Table, with_records};
 
 /// The files whose rows a table may have without a record of them.
@@ -32,7 +32,7 @@ impl Unrecorded {
         let Some(latest) = commits.last() else { return Self::Nothing };
 
         // A job that replaces partitions records its own inputs, and says nothing about those of other partitions.
-        let has_first_output = with_records(&table.manifest.parts).any(|part| !is_versioned(&part.name));
+        let has_first_output = with_records(&table.manifest.parts).any(|part| !was_appended(&part.name));
         let was_only_replaced = commits.iter().all(|commit| commit.action == Action::Replace);
         if has_first_output && was_only_replaced && commits[0].version == 1 {
             return Self::AnyFile;
@@ -73,4 +73,10 @@ impl Selection<'_> {
         self.ledger.inputs.extend(unclear);
         Ok(())
     }
+}
+
+/// Whether a commit has added the rows of this part. Its name keeps that mark if it is rewritten.
+fn was_appended(part: &str) -> bool {
+    let (stem, _) = split_extension(part);
+    stem.starts_with("part-v")
 }
