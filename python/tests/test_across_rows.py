@@ -49,6 +49,22 @@ def test_a_job_that_would_miss_earlier_rows_is_refused(why: str) -> None:
     assert not os.path.exists("table")
 
 
+@pytest.mark.parametrize("place", ["local", "in_process"], indirect=True)
+@pytest.mark.parametrize("options", [{}, {"retries": 1}])
+def test_a_function_that_turns_out_to_keep_state_is_refused(place: str, options: dict[str, Any]) -> None:
+    def first_seen(**more: Any) -> Callable[[Rows], Rows]:
+        seen = set()
+        return lambda rows: rows.filter(lambda row: row["id"] not in seen and not seen.add(row["id"]), **options, **more)
+
+    arrive("monday", 1, 1, 1)
+    with pytest.raises(gm.JobError, match=r"remembers seen.*per_run=True.*stateful=False"):
+        night(first_seen())
+    assert night(first_seen(), per_run=True) == [(1, 1)]
+
+    arrive("tuesday", 2, 2)
+    assert night(first_seen(stateful=False)) == [(1, 1), (2, 2)]
+
+
 def test_both_ways_out_work() -> None:
     arrive("monday", 1, 1, 2, 2)
     night(lambda rows: rows.distinct("id").select("id"), per_run=True)

@@ -11,6 +11,7 @@ from typing import Sequence
 
 from gristmill._client.advice import WORDS
 from gristmill._plan import nodes
+from gristmill._plan.captures import FunctionCapture
 from gristmill._plan.graph import Files
 from gristmill._plan.nodes import Node
 
@@ -24,25 +25,36 @@ def check_across_rows(
 
     # The program would check the steps again, and cannot tell their keys.
     flags: dict[str, object] = {"per_run": True}
-    growing: set[Node] = set()
+    growing = growing_nodes(last, growing_files)
     # The last problem is named, because an earlier one may be a detail of it, as in a semi join.
     problem = ""
-    for node in nodes.nodes_of(last):
-        operation = node.operation
-        is_new_files = isinstance(operation, nodes.ReadFiles) and operation.files in growing_files
+    for node in growing:
         sides_that_grow = [input_ in growing for input_ in node.inputs]
-        if not is_new_files and not any(sides_that_grow):
-            continue
-
-        growing.add(node)
         if keeps_to_partitions(node, partition_columns, is_last=node is last):
             flags["new_partitions"] = True
         else:
-            problem = problem_of(operation, sides_that_grow) or problem
+            problem = problem_of(node.operation, sides_that_grow) or problem
 
     if problem:
         raise ValueError(f"with only_new, {problem}; {WORDS['rebuild_or_per_run']}")
     return flags
+
+
+def growing_nodes(last: Node, growing_files: Sequence[Files]) -> dict[Node, None]:
+    """The nodes that get rows of new files, inputs first."""
+    growing: dict[Node, None] = {}
+    for node in nodes.nodes_of(last):
+        operation = node.operation
+        is_new_files = isinstance(operation, nodes.ReadFiles) and operation.files in growing_files
+        if is_new_files or any(input_ in growing for input_ in node.inputs):
+            growing[node] = None
+    return growing
+
+
+def functions_of_new_rows(last: Node, growing_files: Sequence[Files]) -> set[FunctionCapture]:
+    """The job is refused if one of these turns out to keep state, such as the ids it has seen."""
+    operations = [node.operation for node in growing_nodes(last, growing_files)]
+    return {capture for operation in operations for capture in nodes.captures_of(operation)}
 
 
 def keeps_to_partitions(node: Node, partition_columns: Sequence[str], is_last: bool) -> bool:
@@ -97,6 +109,6 @@ def name_if_across_rows(operation: nodes.Operation) -> str:
         return "map_groups"
     if isinstance(operation, nodes.ByKey):
         return operation.name
-    if isinstance(operation, nodes.Call) and operation.function.is_stateful:
+    if any(capture.is_stateful for capture in nodes.captures_of(operation)):
         return "a function with state"
     return ""

@@ -10,7 +10,7 @@ from gristmill._client import argument_types, places
 from gristmill._client.paths import Path, listed, located
 from gristmill._client.user_tracebacks import without_our_frames
 from gristmill._connectors.sink import Sink, Write
-from gristmill._dataset.across_rows import check_across_rows
+from gristmill._dataset.across_rows import check_across_rows, functions_of_new_rows
 from gristmill._dataset.arguments import (
     Names,
     Tabular,
@@ -79,6 +79,7 @@ class Writers(Base[T]):
             argument_types.check_string("a column of partition_by", column)
         if options.get("append") and not options.get("per_run"):
             flags.update(check_across_rows(self._node, action.only_new, partition_columns))
+            action.stateless = functions_of_new_rows(self._node, action.only_new)
         if options.get("overwrite") and not action.only_new:
             check_overwrite(action.place, self._node, folder)
 

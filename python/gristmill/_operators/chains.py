@@ -198,10 +198,14 @@ def fused(operators: Sequence[Each], records: Records) -> Records:
 
 
 def watch_of(chain: Chain) -> Watch | None:
-    """None for a Dataset whose calls are all made in order, in the user's own process."""
+    """None for a Dataset whose calls are all made in order, in the user's own process, and may
+    keep state there.
+    """
     if not chain.actor_config:
         return chain.watch
-    return chain.actor_config.watched.of_tasks if process.is_supervised else None
+
+    watched = chain.actor_config.watched
+    return watched.of_tasks if process.is_supervised or watched.undeclared else None
 
 
 def chained(chain: Chain, task: Task, out: Writer) -> Writer:

@@ -94,6 +94,8 @@ class Action:
     # The sources for which the last job reads only the files that have not been added to its output
     # table yet.
     only_new: list[Files] = field(default_factory=list)
+    # The functions that must keep no state, because they get only the rows of those files.
+    stateless: set[FunctionCapture] = field(default_factory=set)
     # The table whose partitions the last job replaces.
     replaced_table: str | None = None
     # Whether this program commits a sink after the last job.
@@ -155,6 +157,7 @@ class Action:
             except JobError as error:
                 cause = error._caused_by
                 if cause == KeepsState.caused_by:
+                    stateful.refuse_found_state(self.stateless, error._details)
                     stateful.declare_found_state(last, self.capture, error._details)
                 elif cause == FilesShareTask.caused_by and self.joins_files:
                     self.joins_files = False
@@ -509,7 +512,9 @@ class Action:
             instances=planner.instances,
         )
         if place._watches_state:
-            fields["watched"] = stateful.watched(planner, captures, place._is_attached)
+            fields["watched"] = stateful.watched(
+                planner, captures, place._is_attached, self.stateless
+            )
         if saving:
             retries_failed = saving.settings["retries_failed"]
             fields.update(identities=saving.call_identities, retries_failed=retries_failed)

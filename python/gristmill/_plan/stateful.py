@@ -10,6 +10,7 @@ import sys
 from dataclasses import replace
 from typing import Any, Iterable
 
+from gristmill._client.advice import WORDS
 from gristmill._client.errors import JobError, TaskError
 from gristmill._plan import nodes
 from gristmill._plan.captures import FunctionCapture, References
@@ -118,6 +119,24 @@ class ProgramState:
             raise error
 
 
+def refuse_found_state(
+    stateless: set[FunctionCapture], changes: Iterable[tuple[int, str, str]]
+) -> None:
+    """Raises if a `KeepsState` names a function that would forget the rows of earlier runs."""
+    global found_count
+    by_number = {capture.number: capture for capture in stateless}
+    for number, state, _ in changes:
+        if number not in by_number:
+            continue
+
+        found_count += 1
+        obstacle = (
+            "with only_new it would not remember the rows of earlier runs; "
+            f"{WORDS['rebuild_or_per_run']}; or {IF_HARMLESS}"
+        )
+        raise refusal(by_number[number], state, obstacle) from None
+
+
 def declare_found_state(
     last: Node, own_capture: FunctionCapture | None, changes: Iterable[tuple[int, str, str]]
 ) -> None:
@@ -189,13 +208,22 @@ def reasons_for_storing(last: Node) -> list[str]:
     ]
 
 
-def watched(planner: Planner, captures: list[FunctionCapture], is_attached: bool) -> dict[str, Any]:
+def watched(
+    planner: Planner,
+    captures: list[FunctionCapture],
+    is_attached: bool,
+    stateless: set[FunctionCapture],
+) -> dict[str, Any]:
     """The arguments of `Watched`.
 
-    With `in_process`, calls are made in order anyway, unless they are concurrent.
+    With `in_process`, calls are made in order anyway, unless they are concurrent. So other
+    functions are watched there only if they must be `stateless`.
     """
     undeclared = {}
     for capture in captures:
+        if is_attached and capture not in stateless:
+            continue
+
         is_called_in_tasks = not isinstance(capture.function, type)
         if capture.is_stateful is None and capture.method != "write_to" and is_called_in_tasks:
             undeclared[capture.number] = capture.function
@@ -203,7 +231,7 @@ def watched(planner: Planner, captures: list[FunctionCapture], is_attached: bool
     numbers = {}
     for index, function in enumerate(planner.functions_with_options()):
         its_capture = planner.captures[id(function)]
-        is_in_order = is_attached and not function.is_concurrent
+        is_in_order = is_attached and not function.is_concurrent and its_capture not in stateless
         if its_capture and function.is_stateful is None and not is_in_order:
             numbers[index] = its_capture.number
 
