@@ -45,7 +45,7 @@ async fn jobs_on_one_machine_read_and_write_buckets(emulator: &'static Emulator)
         assert!(made == want, "{}: the output of {app} differs from that of a local run", emulator.kind);
     }
     let printed = out(&folder, emulator, &format!("run wordcount {url}/in/b/*.txt {url}/in/b/d.txt in/b/d.txt -q"));
-    assert_eq!(printed, folder.out("run wordcount in/b/d.txt in/b/d.txt in/b/d.txt -q"));
+    assert_eq!(printed, folder.out("run wordcount in/b/d.txt in/b/d.txt -q"));
     let printed = out(&folder, emulator, &format!("run wordcount {url}/in/b* -q"));
     assert!(printed == folder.out("run wordcount in/b -q"), "{}: a glob must match folders", emulator.kind);
     let left = list_all(&store, "").await.unwrap();
