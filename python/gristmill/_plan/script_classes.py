@@ -8,6 +8,7 @@ from __future__ import annotations
 import enum
 import functools
 import sys
+from types import ModuleType
 from typing import Any
 
 from gristmill._codec.detached import is_marker
@@ -26,13 +27,13 @@ class Call:
         return self.reduction
 
 
-def completed(value: Any, reduction: Any) -> Any:
+def completed(value: Any, reduction: Any, markers: Markers) -> Any:
     """Improves on `reduction`, which cloudpickle's `reducer_override` has returned for a value."""
     if reduction is NotImplemented:
         if type(value) is functools.cached_property:
             # Before Python 3.12 it has a lock, which cannot be pickled.
             return type(value), (value.func,), {"attrname": value.attrname}
-        return reference_to(value) if is_marker(value) else reduction
+        return markers.reference_to(value) if is_marker(value) else reduction
 
     builder = getattr(reduction[0], "__name__", "")
     if builder == "_make_skeleton_enum":
@@ -44,25 +45,40 @@ def completed(value: Any, reduction: Any) -> Any:
     return reduction
 
 
-def reference_to(marker: object) -> Any:
-    """Names a module's marker, such as `dataclasses.MISSING`, because code compares it with `is`.
+class Markers:
+    """Names markers, such as `dataclasses.MISSING`, because code compares them with `is`.
 
-    Any other object is left to pickle.
+    It reads the modules once for each class of marker, since a plan may hold a million of them.
     """
+
+    def __init__(self) -> None:
+        self.places: dict[type, dict[int, tuple[ModuleType, str]]] = {}
+
+    def reference_to(self, marker: object) -> Any:
+        """A marker that no module has is left to pickle."""
+        cls = type(marker)
+        if cls not in self.places:
+            self.places[cls] = places_of(cls)
+
+        place = self.places[cls].get(id(marker))
+        return (getattr, place) if place else NotImplemented
+
+
+def places_of(cls: type) -> dict[int, tuple[ModuleType, str]]:
+    """The first module and name of each instance of a class, by its `id`."""
     modules: list[Any]
-    if type(marker) is object:
+    if cls is object:
         # The module that has made it is not known, and has usually been imported first.
         modules = list(sys.modules.values())
     else:
-        modules = [sys.modules.get(type(marker).__module__)]
+        modules = [sys.modules.get(cls.__module__)]
 
-    for module in modules:
-        if not is_module(module):
-            continue
+    places: dict[int, tuple[ModuleType, str]] = {}
+    for module in filter(is_module, modules):
         for name, value in list(namespace_of(module).items()):
-            if value is marker and is_imported_anew(module):
-                return getattr, (module, name)
-    return NotImplemented
+            if type(value) is cls and is_imported_anew(module):
+                places.setdefault(id(value), (module, name))
+    return places
 
 
 def with_members(cls: type[enum.Enum], reduction: Any) -> Any:

@@ -114,8 +114,12 @@ def pickled(value: Any) -> bytes:
 class FaithfulPickler(Pickler):
     """For plans. The bytes of a plain `Pickler` identify saved calls, and so must not change."""
 
+    def __init__(self, file: IO[bytes]) -> None:
+        super().__init__(file)
+        self.markers = script_classes.Markers()
+
     def reducer_override(self, value: Any) -> Any:
-        return script_classes.completed(value, super().reducer_override(value))
+        return script_classes.completed(value, super().reducer_override(value), self.markers)
 
 
 class HasIdentity(Exception):
