@@ -83,16 +83,14 @@ def test_partitions_are_read_back_as_they_were(place: str) -> None:
 
 
 @pytest.mark.one_version
-def test_other_tools_prune_partitions(capsys: pytest.CaptureFixture[str]) -> None:
+def test_other_tools_prune_partitions() -> None:
     import duckdb
     import pyarrow.dataset as ds
 
     gm.from_list(ROWS).write_parquet("out", partition_by=["city", "year"])
     table = ds.dataset("out", partitioning="hive")
-    rows = [{**row, "city": row["city"] or None} for row in ROWS]
-    assert "other tools read it as a missing value" in capsys.readouterr().err
-    assert table.to_table().sort_by("n").to_pylist() == rows and len(list(table.get_fragments(ds.field("city") == CITIES[1]))) == 3
-    assert duckdb.sql("select n, city, year from 'out/*/*/*.parquet' order by n").fetchall() == [tuple(row.values()) for row in rows]
+    assert table.to_table().sort_by("n").to_pylist() == ROWS and len(list(table.get_fragments(ds.field("city") == CITIES[1]))) == 3
+    assert duckdb.sql("select n, city, year from 'out/*/*/*.parquet' order by n").fetchall() == [tuple(row.values()) for row in ROWS]
 
 
 @pytest.mark.parametrize(
