@@ -45,7 +45,9 @@ class Roots:
         self.current = os.getcwd()
         search_path = [os.path.abspath(entry) for entry in sys.path]
         user_folders = [folder for folder in search_path if is_user_file(folder + os.sep)]
-        self.folders = {str(n): folder for n, folder in enumerate(dict.fromkeys(user_folders))}
+        numbered = enumerate(dict.fromkeys(user_folders))
+        # An archive on the search path is a file like any other.
+        self.folders = {str(n): folder for n, folder in numbered if not os.path.isfile(folder)}
         self.folders["."] = self.current
         if process.shipped_folder:
             self.folders["shipped"] = process.shipped_folder
@@ -75,7 +77,7 @@ class Roots:
 
 
 def shown(name: str) -> str:
-    return name.rpartition(AFTER_ROOT)[2]
+    return name.rpartition(AFTER_ROOT)[2] or os.curdir
 
 
 def state_of(kind: str, path: str) -> str:
