@@ -210,3 +210,16 @@ def test_a_model_checks_the_rows_of_a_table_in_another_interpreter(where: str, r
     with choose(where, request):
         checked = rows.map_batches(lambda batch: batch, format="pyarrow", returns=List[model], on_error="skip", interpreters=1)
         assert checked.collect() == [{"stars": 5, "reason": None}]
+
+
+class Label(NamedTuple):
+    number: int
+    text: str
+
+
+def test_a_named_tuple_within_a_model_fits_after_it_has_passed_through_a_table() -> None:
+    pydantic = pytest.importorskip("pydantic", minversion="2")
+    model = pydantic.create_model("Model", label=(Label, ...))
+    with gm.in_process():
+        rows = gm.from_list([0]).map_batches(lambda _: {"x": [model(label=Label(1, "rye"))]}, returns={"x": model})
+        assert rows.to_arrow().to_pylist() == [{"x": {"label": {"number": 1, "text": "rye"}}}]

@@ -190,9 +190,19 @@ def structs(field: pa.Field, values: list[Any]) -> pa.Array:
     return pyarrow.StructArray.from_arrays(columns, fields=parts, mask=null_mask(records))
 
 
+def is_inferred_tuple(record: dict[Any, Any], names: list[str]) -> bool:
+    """Whether a tuple of these fields has passed through a table, which has named its items."""
+    if "_1" not in record or "_1" in names:
+        return False
+    return list(record) == [f"_{n + 1}" for n in range(len(names))]
+
+
 def record_of(field: pa.Field, names: list[str], value: Any) -> dict[Any, Any] | None:
     record: dict[Any, Any] | None
     container = container_of(field, value)
+    if type(container) is dict and is_inferred_tuple(container, names):
+        container = list(container.values())
+
     if container is None or type(container) is dict:
         record = container
     elif len(container) == len(names):
