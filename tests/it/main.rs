@@ -32,6 +32,8 @@ mod kubernetes;
 mod literals;
 #[cfg(all(feature = "cluster", feature = "scripts"))]
 mod mistakes;
+#[cfg(all(feature = "objects", feature = "scripts", feature = "ui"))]
+mod private;
 #[cfg(feature = "cluster")]
 mod process;
 mod program;

@@ -40,10 +40,12 @@ impl Snapshot {
     }
 }
 
+pub(super) type SnapshotFuture<'l> = Pin<Box<dyn Future<Output = Result<Snapshot, Status>> + Send + 'l>>;
+
 /// The source of a live page's content, such as a job. It renders its current state on demand.
 pub(super) trait Subject: Send {
     /// The current content of the page.
-    fn snapshot(&mut self) -> Pin<Box<dyn Future<Output = Result<Snapshot, Status>> + Send + '_>>;
+    fn snapshot(&mut self) -> SnapshotFuture<'_>;
 
     /// Delay between two snapshots.
     fn pause(&self) -> Duration {

@@ -1,22 +1,31 @@
 //! Serves the pages of `ui` to browsers, on a master's listener.
 //!
 //! Pages call the same services as API clients do, inside this process and through the same guard. `session` identifies
-//! the user by a cookie that is sent only to these pages. `pages` renders pages, and `live` updates open ones.
-//! `actions` handles forms, and `submit` handles the form for new jobs. `download` sends a job's result. Other
-//! files are uploaded and downloaded through the routes of `http`.
+//! the user by a cookie that is sent only to these pages. `pages` finds the page of an address, and `live` updates
+//! open ones. `actions` finds the handler of a form. The other files are named after their page. Files are uploaded and
+//! downloaded through the routes of `http`.
 //!
 //! A Content-Security-Policy blocks foreign scripts and content, and only pages of this origin may make changes.
 
 mod actions;
+mod cluster;
+mod data;
 mod download;
+mod job;
+mod jobs;
 mod live;
 pub mod local;
+mod log;
 mod pages;
+mod preview;
 mod session;
 mod submit;
 mod table;
 #[cfg(test)]
 mod tests;
+mod upload;
+mod users;
+mod workers;
 
 use axum::Router;
 use axum::body::Body;
@@ -170,7 +179,7 @@ async fn serve_request(web: Web, path: &str, request: Request) -> Response {
 async fn dispatch(visit: Visit, parts: &[&str], request: Request) -> Result<Response, Status> {
     match *request.method() {
         Method::GET | Method::HEAD => pages::get(visit, parts, request).await,
-        Method::PUT => actions::put(visit, parts, request).await,
+        Method::PUT => upload::put(visit, parts, request).await,
         Method::POST => actions::post(visit, parts, request).await,
         _ => Err(Status::unimplemented("use GET for pages, and POST for their forms")),
     }

@@ -34,7 +34,7 @@ pub(super) async fn overview(visit: &Visit, folder: &str) -> Option<Overview> {
 
 async fn glimpse_of(visit: &Visit, folder: &str, part: &str) -> Result<Glimpse, String> {
     let name = format!("{folder}{part}");
-    let request = api::ListDataRequest { pattern: super::pages::escaped(&name), page_size: 1, ..Default::default() };
+    let request = api::ListDataRequest { pattern: super::data::escaped(&name), page_size: 1, ..Default::default() };
     let listed = visit.data().list(visit.call.request(request)).await.map_err(|e| e.message().to_string())?;
     let len = listed.get_ref().files.first().ok_or_else(|| format!("{part} is missing"))?.bytes;
 

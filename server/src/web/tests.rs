@@ -60,9 +60,9 @@ fn a_cookie_round_trips() {
 #[test]
 fn special_characters_in_folder_names_are_escaped() {
     for (folder, pattern) in [("", ""), ("a b/", "a b/"), ("run[1]/", "run[[]1]/**"), ("{x}?*/", "[{]x}[?][*]/**")] {
-        assert_eq!(pages::all_below(folder), pattern);
+        assert_eq!(data::all_below(folder), pattern);
     }
-    let pattern = gristmill_cluster::store::Pattern::new(&pages::all_below("{a[1]*/")).unwrap();
+    let pattern = gristmill_cluster::store::Pattern::new(&data::all_below("{a[1]*/")).unwrap();
     let names = |name: &str| pattern.matches(&gristmill_cluster::store::Name::new(name).unwrap());
     assert!(names("{a[1]*/b/c") && !names("{a1x/b"));
 }

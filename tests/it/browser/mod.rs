@@ -6,14 +6,20 @@
 //! hostile names, `many` measures pages about many tasks and jobs, and `pictures` checks the layout and takes the
 //! screenshots in docs/screenshots. `html` needs no browser. `site` searches the manual.
 
+mod accounts;
+mod data;
 mod datasets;
 mod driver;
+mod figures;
+mod form;
 mod guarded;
-mod html;
+pub(crate) mod html;
 mod many;
 mod pictures;
 mod site;
+mod stale;
 mod visits;
+mod workers;
 
 use crate::cluster::nodes::Node;
 use crate::program::until;

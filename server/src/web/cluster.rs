@@ -1,0 +1,20 @@
+//! Fetches the state of the masters.
+
+use gristmill_proto::v1 as api;
+
+use super::live::{Snapshot, SnapshotFuture, Subject};
+use super::session::Visit;
+use crate::ui::cluster;
+
+pub(super) struct Cluster(pub(super) Visit);
+
+impl Subject for Cluster {
+    fn snapshot(&mut self) -> SnapshotFuture<'_> {
+        Box::pin(async {
+            let Self(visit) = self;
+            let request = visit.call.request(api::StatusRequest {});
+            let status = visit.cluster().status(request).await?.into_inner();
+            Ok(Snapshot::of(cluster::cluster(&status)))
+        })
+    }
+}

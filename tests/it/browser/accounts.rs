@@ -1,0 +1,1 @@
+//! The forms of Users have one effect, and each role sees its own tabs.

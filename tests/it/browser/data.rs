@@ -1,0 +1,1 @@
+//! The Data pages list, upload and remove what they say.

@@ -1,0 +1,1 @@
+//! The figures and messages of a job's page are right and whole.

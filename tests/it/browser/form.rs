@@ -1,0 +1,1 @@
+//! The form for new jobs submits what it shows, once.

@@ -1,0 +1,1 @@
+//! An open page never shows old state as current.

@@ -1,0 +1,1 @@
+//! The buttons of Workers do what they say.

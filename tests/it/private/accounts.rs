@@ -1,0 +1,1 @@
+//! Access that was taken away stays away, after a namesake or a restore.

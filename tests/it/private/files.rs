@@ -1,0 +1,1 @@
+//! Other accounts of the machine cannot read secrets or users' data.

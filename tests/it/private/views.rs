@@ -1,0 +1,1 @@
+//! No route or page shows a user's data to a role that lacks the right to it.
