@@ -20,6 +20,7 @@ use crate::auth::Secret;
 use crate::control::ids::{AttemptId, Stage};
 use crate::control::limits::LEVEL;
 use crate::store::Store;
+use gristmill_engine::error::flags_problem;
 use gristmill_engine::exec::Exec;
 use gristmill_engine::job::Job;
 use gristmill_engine::registry::{Entry, Files};
@@ -297,6 +298,11 @@ impl Apps {
         self.build == build
     }
 
+    /// All apps, by name.
+    pub fn entries(&self) -> &BTreeMap<String, Entry> {
+        &self.entries
+    }
+
     /// Whether there is an app of this name.
     pub fn has(&self, name: &str) -> bool {
         self.entries.contains_key(name)
@@ -316,11 +322,7 @@ impl Apps {
     pub fn job(&self, name: &str, arguments: &[String], files: Files<'_>) -> Result<Box<dyn Job>, String> {
         let entry = self.entries.get(name).ok_or_else(|| format!("this build has no app '{name}'"))?;
         let command: Command = entry.command().no_binary_name(true).disable_help_flag(true);
-        let describe = |e: clap::Error| {
-            let text = e.render().to_string();
-            let line = text.lines().map(str::trim).find(|l| !l.is_empty()).unwrap_or("invalid flags");
-            format!("app {name}: {}", line.trim_start_matches("error: "))
-        };
+        let describe = |e: clap::Error| format!("app {name}: {}", flags_problem(&e.to_string()));
         let matches = command.try_get_matches_from(arguments).map_err(describe)?;
         entry.job(&matches, files).map_err(describe)
     }

@@ -59,8 +59,15 @@ impl Message {
     }
 
     /// The message in the words of a front end.
-    pub fn worded(&self, words_of: impl Fn(Advice) -> &'static str) -> String {
-        self.0.iter().map(|part| part.advice.map_or(part.text.as_str(), |advice| words_of(advice))).collect()
+    pub fn worded<W: AsRef<str>>(&self, words_of: impl Fn(Advice) -> W) -> String {
+        let mut text = String::new();
+        for part in &self.0 {
+            match part.advice {
+                Some(advice) => text.push_str(words_of(advice).as_ref()),
+                None => text.push_str(&part.text),
+            }
+        }
+        text
     }
 }
 

@@ -3,6 +3,7 @@
 
 mod accident;
 mod advice;
+mod flags;
 pub(crate) mod input;
 mod message;
 pub(crate) mod segment;
@@ -13,6 +14,8 @@ use std::path::{Path, PathBuf};
 use crate::scratch;
 pub use accident::Accident;
 pub use advice::Advice;
+#[doc(hidden)]
+pub use flags::flags_problem;
 pub use message::{Message, Place};
 
 const SKIP: &str = "Options::skip_bad_records allows skipping it";

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::error::{ContextKind, ErrorKind};
-use gristmill_engine::error::{Accident, Error, Message};
+use gristmill_engine::error::{Accident, Error, Message, flags_problem};
 use gristmill_engine::{codec, input};
 
 use super::{say, stdout};
@@ -296,36 +296,11 @@ fn is_help(e: &clap::Error) -> bool {
 
 /// Joins clap's lines into one: the error and the hints, without the usage.
 fn usage_line(text: &str) -> String {
-    let mut out = String::new();
-    let mut command = None;
-    for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
-        if let Some(usage) = line.strip_prefix("Usage: ") {
-            let words = usage.split_whitespace().take_while(|word| !word.starts_with(['[', '<', '-']));
-            command = Some(words.collect::<Vec<_>>());
-            break;
-        }
-
-        if line.starts_with("For more information") {
-            break;
-        }
-
-        // Drop clap's tip on passing a value that starts with `-`, unless the command takes a PATTERN. For other
-        // commands the unknown flag is a typo, and the tip would mislead.
-        if line.starts_with("tip: to pass '-") && !text.contains("<PATTERN>") {
-            continue;
-        }
-
-        let line = line.strip_prefix("error: ").unwrap_or(line);
-        if out.ends_with(':') {
-            out += " ";
-        } else if !out.is_empty() {
-            out += "; ";
-        }
-        out += line;
-    }
-
-    if let Some(words) = command {
-        out += &format!("; see '{} --help'", words.join(" "));
+    let mut out = flags_problem(text);
+    if let Some(usage) = text.lines().find_map(|line| line.trim().strip_prefix("Usage: ")) {
+        let words = usage.split_whitespace().take_while(|word| !word.starts_with(['[', '<', '-']));
+        let command = words.collect::<Vec<_>>().join(" ");
+        out += &format!("; see '{command} --help'");
     }
     one_line(&out)
 }

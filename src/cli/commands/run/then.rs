@@ -5,6 +5,7 @@ use std::ffi::OsString;
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command};
+use gristmill_engine::error::flags_problem;
 use gristmill_engine::registry::Entry;
 use gristmill_engine::scratch::TempFolder;
 
@@ -30,11 +31,7 @@ pub(crate) fn parse(command: &Command, text: &str) -> Result<ArgMatches, Failure
     let words = words.ok_or_else(|| {
         Failure::Usage(format!("--then {text:?}: a quote is not closed, or the name of the app is missing"))
     })?;
-    let usage_error = |e: clap::Error| {
-        let rendered = e.render().to_string();
-        let line = rendered.lines().next().unwrap_or_default().trim_start_matches("error: ").to_string();
-        Failure::Usage(format!("--then {text:?}: {line}"))
-    };
+    let usage_error = |e: clap::Error| Failure::Usage(format!("--then {text:?}: {}", flags_problem(&e.to_string())));
 
     // `normalised` expects a whole command line, so lend it a program name.
     let mut command_line = vec![OsString::new(), command.get_name().into()];
