@@ -1,6 +1,7 @@
 // Keeps an open page up to date: the master sends whole sections when they change.
 import { timeline } from './timeline.js';
-import './upload.js';
+import './data.js';
+import './submit.js';
 
 const sections = window.trustedTypes?.createPolicy('sections', { createHTML: (html) => html }) ?? { createHTML: (html) => html };
 const waiting = new Map();

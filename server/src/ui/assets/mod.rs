@@ -9,6 +9,8 @@ const ASSETS: &[(&str, &str, &str)] = &[
     ("live.js", "text/javascript; charset=utf-8", include_str!("live.js")),
     ("timeline.js", "text/javascript; charset=utf-8", TIMELINE),
     ("upload.js", "text/javascript; charset=utf-8", include_str!("upload.js")),
+    ("data.js", "text/javascript; charset=utf-8", include_str!("data.js")),
+    ("submit.js", "text/javascript; charset=utf-8", include_str!("submit.js")),
     ("icon.svg", "image/svg+xml", include_str!("icon.svg")),
 ];
 

@@ -1,61 +1,58 @@
-// Uploads files: into a folder of the store, and for a new job before its form is sent.
+// What the forms that upload files share: Data (data.js) and the form for new jobs (submit.js).
 
-// Uploads a file, and returns the server's answer.
-function put(address, file, told) {
-  return new Promise((done, failed) => {
+export const LOGIN_ENDED = 'your login has ended; log in again in another tab, then try again here';
+
+// `status` is the answer's HTTP status, or 0 if there was no answer.
+function uploadError(file, status, reason) {
+  return Object.assign(new Error(`${file.name}: ${reason}`), { status });
+}
+
+function reasonOf(request) {
+  if (request.status === 401) return LOGIN_ENDED;
+  const { message = `status ${request.status}`, next_step } = request.response?.error ?? {};
+  return [message, next_step].filter(Boolean).join('; ');
+}
+
+// Browsers refuse to read a file that has changed since it was chosen.
+export function isReadable(file) {
+  return file.slice(0, 1).arrayBuffer().then(() => true, () => false);
+}
+
+async function reasonOfNoAnswer(file) {
+  if (await isReadable(file)) return 'the connection was lost; try again';
+  return 'the file has changed or is gone since you chose it; choose it again';
+}
+
+// Uploads a file, and returns the server's answer. Calls `report` with the progress as text.
+export function put(address, file, report) {
+  return new Promise((resolve, reject) => {
     const request = new XMLHttpRequest();
     request.open('PUT', address);
     request.responseType = 'json';
-    request.upload.onprogress = (event) => told(`${file.name}: ${Math.floor((100 * event.loaded) / event.total)} %`);
+    request.upload.onprogress = (event) => report(`${file.name}: ${Math.floor((100 * event.loaded) / (event.total || 1))} %`);
     request.onload = () => {
-      if (request.status === 200) return done(request.response);
-      const { message = `status ${request.status}`, next_step } = request.response?.error ?? {};
-      failed(new Error(`${file.name}: ${[message, next_step].filter(Boolean).join('; ')}`));
+      if (request.status === 200) resolve(request.response);
+      else reject(uploadError(file, request.status, reasonOf(request)));
     };
-    request.onerror = () => failed(new Error(`${file.name}: the connection was lost`));
+    request.onerror = async () => reject(uploadError(file, 0, await reasonOfNoAnswer(file)));
     request.send(file);
   });
 }
 
-const name = (below, file) => `name=${encodeURIComponent(below + file.name)}`;
-
-// Runs `work` when the form is submitted, and shows its progress or its error.
-function whenSent(form, work) {
+// Runs `work` in place of the form's submission, with the button disabled. The form's `output` shows what `work`
+// reports or throws.
+export function whenSubmitted(form, work) {
+  const output = form.querySelector('output');
+  const report = (text) => { output.textContent = text; };
   form.addEventListener('submit', async (event) => {
     event.preventDefault();
-    const [button, output] = [form.querySelector('button'), form.querySelector('output')];
+    const button = event.submitter ?? form.querySelector('button');
     button.disabled = true;
     try {
-      await work((text) => { output.textContent = text; });
+      await work(report);
     } catch (error) {
-      output.textContent = error.message;
-      button.disabled = false;
+      report(error.message);
     }
-  });
-}
-
-for (const form of document.querySelectorAll('form[data-upload]')) {
-  whenSent(form, async (told) => {
-    for (const file of form.elements.files.files) await put(`/ui/data/file?${name(form.dataset.upload, file)}`, file, told);
-    location.href = `/ui/data?below=${encodeURIComponent(form.dataset.upload)}`;
-  });
-}
-
-const submit = document.getElementById('submit');
-if (submit) {
-  const { files, inputs } = submit.elements;
-  const chosen = (part) => submit.querySelector(`[data-part="${part}"]`).files;
-  whenSent(submit, async (told) => {
-    const brought = [];
-    for (const file of chosen('app')) brought.push(await put(`/ui/app-files?${name('', file)}`, file, told));
-    if (brought.length > 0) files.value = JSON.stringify(brought);
-    for (const file of chosen('input')) {
-      const stored = await put(`/ui/data/file?overwrite=true&${name(submit.dataset.below, file)}`, file, told);
-      // Escape characters that would make the name a glob.
-      const named = stored.name.replace(/[*?[{]/g, '[$&]');
-      inputs.value += `${inputs.value && !inputs.value.endsWith('\n') ? '\n' : ''}${named}`;
-    }
-    told('');
-    submit.submit();
+    button.disabled = false;
   });
 }
