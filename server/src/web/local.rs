@@ -1,20 +1,26 @@
 //! Serves the page of one job that runs in this process, to browsers on this machine only.
+//!
+//! Every account of the machine can reach the port, so each request needs a random token. The job prints it.
 
 use std::future::Future;
-use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::{RawPathParams, Request};
-use axum::response::Response;
+use axum::http::header::{COOKIE, SET_COOKIE};
+use axum::http::{HeaderValue, StatusCode};
+use axum::middleware::{self, Next};
+use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use gristmill_proto::v1 as api;
+use serde::Deserialize;
+use subtle::ConstantTimeEq as _;
 use tonic::Status;
 use tonic::service::Routes;
 
 use super::live::{Snapshot, Subject, event_stream};
-use super::{asset, document, http, refused, with_security_headers};
+use super::{asset, document, http, query, refused, with_security_headers};
 use crate::dates::now_ms;
 use crate::net::listener::{Error, Listener};
 use crate::net::wire::Wire;
@@ -70,49 +76,97 @@ impl<J: Job> Subject for Local<J> {
 ///
 /// # Errors
 /// The port is in use.
-pub async fn listen(port: u16) -> Result<(Listener, SocketAddr), Error> {
+pub async fn listen(port: u16) -> Result<Server, Error> {
     let listener = Listener::bind(&format!("127.0.0.1:{port}"), Wire::LOOPBACK).await?;
-    let address = listener.address();
-    Ok((listener, address))
+    let token = format!("{:032x}", rand::random::<u128>());
+    let cookie_name = format!("gristmill-job-{}", listener.address().port());
+    Ok(Server { listener, gate: Gate { token, cookie_name } })
 }
 
-/// Serves the page until this future is dropped.
-pub async fn serve<J: Job>(job: Arc<J>, listener: Listener) {
-    let page = {
-        let job = job.clone();
-        move |request: Request| {
-            let page = || {
+/// The server of a page, which listens but does not answer yet.
+pub struct Server {
+    listener: Listener,
+    gate: Gate,
+}
+
+impl Server {
+    /// The address of the page, with its token.
+    pub fn url(&self) -> String {
+        format!("http://{}/?token={}", self.listener.address(), self.gate.token)
+    }
+
+    /// Serves the page until this future is dropped.
+    pub async fn serve<J: Job>(self, job: Arc<J>) {
+        let page = {
+            let job = job.clone();
+            move || {
                 let sections = Local::new(&job).current().sections;
                 let page = Page { title: "Job".into(), tab: Page::NO_TAB, live: Some("/live".into()), sections };
-                document(&page, &Visitor::default())
-            };
-            std::future::ready(answer_if_local(&request, page))
-        }
-    };
+                std::future::ready(document(&page, &Visitor::default()))
+            }
+        };
+        let live = move || std::future::ready(event_stream(Box::new(Local::new(&job))));
 
-    let live = move |request: Request| {
-        let follow = || event_stream(Box::new(Local::new(&job)));
-        std::future::ready(answer_if_local(&request, follow))
-    };
+        let assets = |path: RawPathParams| {
+            let last_param = path.iter().last();
+            let name = last_param.map(|(_, name)| name.to_string()).unwrap_or_default();
+            async move { asset(&name) }
+        };
 
-    let assets = |path: RawPathParams| {
-        let last_param = path.iter().last();
-        let name = last_param.map(|(_, name)| name.to_string()).unwrap_or_default();
-        async move { with_security_headers(asset(&name)) }
-    };
+        let gate = Arc::new(self.gate);
+        let guard = middleware::from_fn(move |request: Request, next: Next| {
+            let gate = gate.clone();
+            async move { with_security_headers(gate.answer(request, next).await) }
+        });
 
-    // Also serve the page at "/ui/", which the program's name in the page header links to.
-    let router = Router::new().route("/", get(page.clone())).route("/ui/", get(page)).route("/live", get(live));
-    let router = router.route("/ui/assets/{version}/{name}", get(assets));
-    listener.serve(Routes::from(router), std::future::pending()).await;
+        // Also serve the page at "/ui/", which the program's name in the page header links to.
+        let router = Router::new().route("/", get(page.clone())).route("/ui/", get(page)).route("/live", get(live));
+        let router = router.route("/ui/assets/{version}/{name}", get(assets)).layer(guard);
+        self.listener.serve(Routes::from(router), std::future::pending()).await;
+    }
 }
 
-/// Answers only requests to `localhost` or an IP address, so that no other site can read this page by DNS rebinding.
-fn answer_if_local(request: &Request, answer: impl FnOnce() -> Response) -> Response {
-    if !http::has_trusted_host(request) {
-        let page_name = "";
-        let refusal = refused(&http::untrusted_host(), page_name, &Visitor::default());
-        return with_security_headers(refusal);
+/// Admits the requests that have the token, in their query or in the cookie that such a query has set.
+struct Gate {
+    token: String,
+    /// Contains the port, because a browser has one set of cookies for all ports of a host.
+    cookie_name: String,
+}
+
+#[derive(Deserialize)]
+struct TokenQuery {
+    token: String,
+}
+
+impl Gate {
+    async fn answer(&self, request: Request, next: Next) -> Response {
+        // Answer only requests to `localhost` or an IP address, against DNS rebinding.
+        if !http::has_trusted_host(&request) {
+            let page_name = "";
+            return refused(&http::untrusted_host(), page_name, &Visitor::default());
+        }
+
+        let is_in_query = query(&request).is_ok_and(|TokenQuery { token }| self.is_token(&token));
+        if !is_in_query && !self.is_in_cookie(&request) {
+            let text = "This page needs a token. Open the whole address that the job printed when it began.\n";
+            return (StatusCode::FORBIDDEN, text).into_response();
+        }
+
+        let mut response = next.run(request).await;
+        let cookie = format!("{}={}; Path=/; HttpOnly; SameSite=Strict", self.cookie_name, self.token);
+        if is_in_query && let Ok(cookie) = HeaderValue::try_from(cookie) {
+            response.headers_mut().insert(SET_COOKIE, cookie);
+        }
+        response
     }
-    with_security_headers(answer())
+
+    fn is_in_cookie(&self, request: &Request) -> bool {
+        let lines = request.headers().get_all(COOKIE).iter().filter_map(|header| header.to_str().ok());
+        let mut cookies = lines.flat_map(|line| line.split(';')).filter_map(|cookie| cookie.trim().split_once('='));
+        cookies.any(|(name, value)| name == self.cookie_name && self.is_token(value))
+    }
+
+    fn is_token(&self, text: &str) -> bool {
+        self.token.as_bytes().ct_eq(text.as_bytes()).into()
+    }
 }

@@ -226,12 +226,12 @@ impl Served {
             ended: Mutex::default(),
         });
 
-        let (listener, address) = runtime.block_on(local::listen(port)).map_err(|e| {
+        let server = runtime.block_on(local::listen(port)).map_err(|e| {
             let why = std::error::Error::source(&e).map(|why| format!(": {why}")).unwrap_or_default();
             Failure::Usage(format!("{e}{why}; choose another port with --ui=PORT"))
         })?;
-        runtime.spawn(local::serve(page.clone(), listener));
-        say(&format!("{program}: the job's page is at http://{address}/"));
+        say(&format!("{program}: the job's page is at {}", server.url()));
+        runtime.spawn(server.serve(page.clone()));
         Ok(Self { program: program.into(), page, runtime })
     }
 

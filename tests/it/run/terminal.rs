@@ -104,15 +104,22 @@ fn a_traceback_appears_when_a_file_fails_to_load_behind_the_spinner() {
     assert!(seen.contains("Traceback (most recent call last)"), "{seen}");
 }
 
+/// The page at the address that a job has printed.
+fn page_of(run: &Process) -> String {
+    let said = run.said();
+    let url = said.split("http://").nth(1).and_then(|rest| rest.lines().next()).unwrap();
+    let (at, path) = url.split_at(url.find('/').unwrap());
+    let (_, page) = http(at, "GET", path, "", "");
+    page
+}
+
 #[test]
 fn the_page_does_not_count_input_as_done_while_it_is_mapped() {
     let f = folder();
     f.file("map.py", ENDLESS_MAP);
     let mut run = Process::start(&f, "run", "run python map.py in.txt -o out --ui --temp-dir .");
     run.says("in map");
-    let said = run.said();
-    let at = said.split("http://").nth(1).and_then(|rest| rest.split('/').next()).unwrap();
-    let (_, page) = http(at, "GET", "/", "", "");
+    let page = page_of(&run);
     assert!(page.contains("0 of 1 done, 1 running") && !page.contains("1 of 1 done"), "{page}");
     run.signal(Signal::INT);
     run.ended();
@@ -125,9 +132,7 @@ fn the_page_shows_the_steps_of_a_job() {
     f.file("map.py", format!("{ENDLESS_MAP}\n{steps}\ndel map"));
     let mut run = Process::start(&f, "run", "run python map.py in.txt -o out --ui --temp-dir .");
     run.says("in map");
-    let said = run.said();
-    let at = said.split("http://").nth(1).and_then(|rest| rest.split('/').next()).unwrap();
-    let (_, page) = http(at, "GET", "/", "", "");
+    let page = page_of(&run);
     for part in ["<g class=\"done\"><title>first", "<g class=\"running\"><title>endless", "<canvas"] {
         assert!(page.contains(part), "{part}: {page}");
     }
