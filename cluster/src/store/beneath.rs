@@ -8,13 +8,14 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 
+use gristmill_engine::file_system::private::Audience;
 use rustix::fs::{AtFlags, Mode, OFlags, ResolveFlags, mkdirat, open, openat, openat2, statat};
 use rustix::io::Errno;
 
+use crate::control::commit::ROOT;
+
 /// Flags to open a folder for path lookups only, not for listing.
 const LOOKUP: OFlags = OFlags::PATH.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
-/// Mode of new folders, from which the process's umask is subtracted.
-const FOLDER: Mode = Mode::from_raw_mode(0o777);
 
 /// Opens the folder that contains the store.
 pub(super) fn root(path: &Path) -> io::Result<OwnedFd> {
@@ -66,16 +67,20 @@ pub(super) fn above(root: &impl AsFd, name: &str) -> io::Result<OwnedFd> {
     }
 }
 
-/// Like [`above`], but creates missing folders.
+/// Like [`above`], but creates missing folders. They are private. The cluster's own folders hold its backups, so they
+/// are also closed to a group that may only read the store.
 pub(super) fn create_above(root: &impl AsFd, name: &str) -> io::Result<OwnedFd> {
     match above(root, name) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => {}
         found => return found,
     }
 
+    let audience = Audience::of(root, Path::new(""));
     let mut folder = openat(root, ".", LOOKUP, Mode::empty())?;
-    for part in folder_of(name).split('/') {
-        match mkdirat(&folder, part, FOLDER) {
+    for (depth, part) in folder_of(name).split('/').enumerate() {
+        let is_reserved = depth == 0 && part.starts_with(ROOT);
+        let audience = if is_reserved { audience.writers() } else { audience };
+        match mkdirat(&folder, part, Mode::from_raw_mode(audience.folder_mode())) {
             Ok(()) | Err(Errno::EXIST) => folder = open_subfolder(&folder, part)?,
             Err(e) => return Err(e.into()),
         }

@@ -21,7 +21,7 @@ const OTHER: &str = "another that replaces it";
 
 fn accounts() -> Accounts {
     let password = Some(Secret::from(FIRST.to_string()));
-    Accounts { cost: Cost { memory_kib: 8, passes: 1 }, first: true, password, reset: None }
+    Accounts { cost: Cost { memory_kib: 8, passes: 1 }, first: true, password, password_file: None, reset: None }
 }
 
 fn code(e: &ApiError) -> Code {

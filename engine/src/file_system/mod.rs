@@ -9,11 +9,16 @@
 //! | NFS and FUSE move an open file aside before they replace or delete it | a lock file is never replaced |
 //! | cache for a minute which names a folder has | [`refresh`] asks the server |
 //! | some cannot rename folders, link files or lock them | `probe` finds that out before any work is done |
+//!
+//! `private` closes Gristmill's own files to other accounts. `access` and `inherit` keep an output's readers as they are.
 
 #![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "this module is about files")]
 
+mod access;
 mod claim;
+mod inherit;
 mod lock;
+pub mod private;
 mod probe;
 mod rename;
 
@@ -25,8 +30,11 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, StatxAttributes, StatxFlags, open, statx};
 
+pub use access::{Access, create_with};
 pub(crate) use claim::Claim;
 pub use claim::{create_locked, lock_if_abandoned};
+pub(crate) use inherit::Models;
+pub use inherit::inherit_access;
 pub use lock::{FolderLock, LOCK, Wait};
 pub use probe::Ability;
 pub(crate) use rename::{COPY, move_file};
@@ -88,6 +96,22 @@ pub(crate) fn is_empty(folder: &Path) -> io::Result<bool> {
         }
     }
     Ok(true)
+}
+
+/// Whether an error means that a path leads to nothing.
+pub fn is_missing(e: &io::Error) -> bool {
+    matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
+}
+
+/// Removes a file, if there is one.
+///
+/// # Errors
+/// Fails if it stays.
+pub fn remove_if_present(path: &Path) -> io::Result<()> {
+    match std::fs::remove_file(path) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
 }
 
 #[cfg(test)]

@@ -9,6 +9,8 @@ use std::path::Path;
 use rustix::fs::{AtFlags, CWD, RenameFlags, renameat, renameat_with, statat};
 use rustix::io::Errno;
 
+use super::{Access, create_with, remove_if_present};
+
 /// The name under which the holder of a folder's lock prepares a file in it.
 pub(crate) const COPY: &str = ".gristmill-copy";
 
@@ -82,14 +84,26 @@ fn exchange_in_steps(new: Entry<'_>, target: Entry<'_>, spare: Entry<'_>) -> io:
 }
 
 /// Renames a file to `to`, which is below the locked folder `root`. If that is another volume, copies the file there.
-pub(crate) fn move_file(from: &Path, to: &Path, root: &Path) -> io::Result<()> {
-    match fs::rename(from, to) {
-        Err(e) if e.kind() == io::ErrorKind::CrossesDevices => {}
-        renamed => return renamed,
+/// The file gets `access` first.
+pub(crate) fn move_file(from: &Path, to: &Path, root: &Path, access: Option<&Access>) -> io::Result<()> {
+    if let Some(access) = access {
+        // The file may be on a volume without ACLs. Its copy then gets them.
+        match access.apply_at(from) {
+            Err(e) if e.kind() == io::ErrorKind::Unsupported => return copy_file(from, to, root, Some(access)),
+            applied => applied?,
+        }
     }
 
+    match fs::rename(from, to) {
+        Err(e) if e.kind() == io::ErrorKind::CrossesDevices => copy_file(from, to, root, access),
+        renamed => renamed,
+    }
+}
+
+fn copy_file(from: &Path, to: &Path, root: &Path, access: Option<&Access>) -> io::Result<()> {
     let path = root.join(COPY);
-    let mut copy = File::create(&path)?;
+    remove_if_present(&path)?;
+    let mut copy = create_with(&path, access)?;
     io::copy(&mut File::open(from)?, &mut copy)?;
     copy.sync_all()?;
     drop(copy);

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Counters, Stage, packed};
 use crate::error::Error;
-use crate::file_system::{FolderLock, Wait, open_folder};
+use crate::file_system::{FolderLock, Wait, open_folder, private};
 use crate::graph::{Pass, Writes};
 use crate::mem::digest::{Digest, Digester, Digesting};
 use crate::report::Observer;
@@ -101,7 +101,7 @@ impl Checkpoint {
 
         // Ignore errors: `open` reports a folder that cannot be written.
         let json = serde_json::json!(now).to_string();
-        let _ = fs::create_dir_all(&self.folder).and_then(|()| fs::write(&path, json));
+        let _ = private::create_folder(&self.folder).and_then(|()| fs::write(&path, json));
         let Some(before) = before else { return };
         let names = before.keys().chain(now.keys());
         let differing = names.filter(|name| before.get(*name) != now.get(*name));
@@ -123,7 +123,7 @@ impl Checkpoint {
 
     /// Creates and locks the folder.
     pub(super) fn open(&self) -> Result<Kept<'_>, Error> {
-        fs::create_dir_all(&self.folder).map_err(Error::write("create the checkpoint", &self.folder))?;
+        private::create_folder(&self.folder).map_err(Error::write("create the checkpoint", &self.folder))?;
         let locked = FolderLock::take(|| open_folder(&self.folder), Wait::No).and_then(|mut lock| {
             lock.include(".", Wait::No)?;
             Ok(lock)

@@ -6,11 +6,12 @@
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::ops::Range;
-use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::{Error, Fill, Mapping, ReadAt, Scratch, Temporary, check_name};
+use crate::file_system::private;
 use crate::mem::pages;
 use crate::mem::sigbus::Guard;
 
@@ -30,9 +31,10 @@ impl Folder {
         &self,
         action: &'static str,
         name: &str,
-        options: &fs::OpenOptions,
+        options: &mut fs::OpenOptions,
     ) -> Result<Box<dyn Write + Send>, Error> {
         let path = self.dir.join(name);
+        options.mode(private::FILE);
         let open = || {
             check_name(name)?;
             if let Some(parent) = path.parent() {

@@ -17,6 +17,7 @@ import fcntl
 import hashlib
 import itertools
 import os
+import stat
 import time
 from collections import Counter
 from typing import Iterator, NamedTuple
@@ -62,6 +63,29 @@ def new_run() -> int:
     return (now_ms << RANDOM_BITS) | random_bits
 
 
+def is_shared(folder: str) -> bool:
+    """Whether a folder is set up for a group, as in engine/src/file_system/private.rs."""
+    mode = os.stat(folder).st_mode
+    only_group_writes = mode & (stat.S_IWGRP | stat.S_IWOTH) == stat.S_IWGRP
+    if mode & stat.S_ISGID or only_group_writes:
+        return True
+
+    try:
+        return bool(os.getxattr(folder, "system.posix_acl_default"))
+    except OSError:
+        return False
+
+
+def create_private(folder: str) -> None:
+    """Creates a folder and its missing parents, closed to other accounts."""
+    if os.path.isdir(folder):
+        return
+
+    parent = os.path.dirname(folder) or os.curdir
+    create_private(parent)
+    os.makedirs(folder, 0o770 if is_shared(parent) else 0o700, exist_ok=True)
+
+
 def reserve(folder: str) -> bool:
     """Reserves a task folder for this program. Returns False if another program has it."""
     path = os.path.join(folder, JOB)
@@ -69,7 +93,7 @@ def reserve(folder: str) -> bool:
         os.close(locks.pop(folder))
 
     try:
-        os.makedirs(folder, exist_ok=True)
+        create_private(folder)
         file = os.open(path, os.O_WRONLY | os.O_CREAT, 0o666)
     except OSError:
         # The job will report that it cannot write the folder.

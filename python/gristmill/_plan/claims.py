@@ -13,7 +13,7 @@ import os
 import tempfile
 from typing import Dict, Iterator, List
 
-from gristmill._client.checkpoints import Checkpoint
+from gristmill._client.checkpoints import Checkpoint, create_private
 from gristmill._client.cluster import Cluster
 
 # The notes of one identity.
@@ -41,7 +41,7 @@ def locked(folder: str) -> Iterator[None]:
     with contextlib.ExitStack() as cleanups:
         # The file system may have no locks. If it cannot be written, the job reports that.
         with contextlib.suppress(OSError):
-            os.makedirs(folder, exist_ok=True)
+            create_private(folder)
             lock = cleanups.enter_context(open(os.path.join(folder, "lock"), "ab"))
             fcntl.flock(lock, fcntl.LOCK_EX)
         yield

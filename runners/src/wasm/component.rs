@@ -188,8 +188,10 @@ impl App {
 /// contains an interpreter, takes 16 s. Entries are keyed by a digest of the app and the compiler. wasmtime limits the
 /// cache to 512 MiB and evicts the oldest entries first.
 fn cache() -> Option<Cache> {
+    let folder = crate::cache::folder("wasm")?;
+    gristmill_engine::file_system::private::create_folder(&folder).ok()?;
     let mut config = CacheConfig::new();
-    config.with_directory(crate::cache::folder("wasm")?);
+    config.with_directory(folder);
     // Without a cache, apps are compiled each time.
     Cache::new(config).ok()
 }

@@ -1,12 +1,15 @@
 //! The small files in a node's data folder: the lock that keeps a second process out, the id of the cluster that the folder
 //! belongs to, and the worker's own id.
 //!
-//! The log and the scratch files have their own folders.
+//! The log and the scratch files have their own folders. All of this is private, and so is a store in a folder.
 
 use std::fs::{self, File, TryLockError};
-use std::io;
-use std::os::unix::fs::PermissionsExt as _;
+use std::io::{self, Write as _};
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
+
+use gristmill_cluster::control::commit::ROOT;
+use gristmill_engine::file_system::private::{self, Audience};
 
 /// Lock file, held while the node runs.
 const LOCK: &str = "lock";
@@ -14,6 +17,11 @@ const LOCK: &str = "lock";
 const CLUSTER: &str = "cluster";
 /// File with the worker's id, which distinguishes workers of the same name.
 const WORKER: &str = "worker";
+/// File with the generated password of the first user.
+pub(super) const ADMIN_PASSWORD: &str = "admin-password";
+/// Everything that a node puts into its data folder.
+const ENTRIES: [&str; 10] =
+    [LOCK, CLUSTER, WORKER, ADMIN_PASSWORD, "node-secret", "master", "raft", "uploads", super::SCRATCH, "store"];
 
 /// Why a folder cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -28,6 +36,9 @@ pub enum Error {
     /// Another process runs a node on this folder. Two nodes would overwrite each other's files.
     #[error("another process runs a node on {}; stop it, or use another folder with --data", path.display())]
     Taken { path: PathBuf },
+    /// A folder of the store is open to other accounts, and this node cannot close it.
+    #[error("cannot close {shown} to other accounts: {source}; as its owner, run: chmod o= {shown}", shown = path.display())]
+    Open { path: PathBuf, source: io::Error },
 }
 
 fn unusable(path: &Path) -> impl FnOnce(io::Error) -> Error {
@@ -35,15 +46,43 @@ fn unusable(path: &Path) -> impl FnOnce(io::Error) -> Error {
     move |source| Error::Unusable { path, source }
 }
 
-/// Creates a folder and its missing parents.
+/// Creates a private folder and its missing parents, unless it exists.
 ///
 /// # Errors
 /// [`Error::Unusable`].
 pub fn make(path: &Path) -> Result<(), Error> {
-    fs::create_dir_all(path).map_err(unusable(path))
+    private::create_folder(path).map_err(unusable(path))
 }
 
-/// Like [`make`], but denies access to other users of the machine, even if the folder exists: the log contains password
+/// Closes a data folder that an earlier release or the user has created, unless it has other uses too.
+pub(super) fn close_data(data: &Path) {
+    let Ok(mut entries) = fs::read_dir(data) else { return };
+    let is_dedicated =
+        entries.all(|entry| entry.is_ok_and(|entry| ENTRIES.iter().any(|name| entry.file_name() == *name)));
+    if is_dedicated {
+        // The root of a volume may belong to another user. The secrets in it are private all the same.
+        let _ = Audience::of_path(data).close(data);
+    }
+}
+
+/// Closes a store in which an earlier release has left its files open to all accounts. The cluster's own folder shows
+/// that, so this happens only once.
+pub(super) fn close_store(store: &Path) -> Result<(), Error> {
+    let reserved = store.join(ROOT);
+    if !private::is_open(&reserved) {
+        return Ok(());
+    }
+
+    let close = |audience: Audience, path: &Path| {
+        audience.close(path).map_err(|source| Error::Open { path: path.into(), source })
+    };
+    let audience = Audience::of_path(store);
+    let closed_store = close(audience, store);
+    close(audience.writers(), &reserved)?;
+    closed_store
+}
+
+/// Like [`make`], but denies access to all other users, whatever their group, even if the folder exists: the log contains password
 /// verifiers and keys, and the scratch folder contains inputs.
 ///
 /// # Errors
@@ -67,7 +106,8 @@ pub fn clear(path: &Path) -> Result<(), Error> {
 /// [`Error::Taken`] while another process holds the lock.
 pub fn lock(data: &Path) -> Result<File, Error> {
     let path = data.join(LOCK);
-    let file = File::options().create(true).truncate(false).write(true).open(&path).map_err(unusable(&path))?;
+    let file = File::options().create(true).truncate(false).write(true).mode(private::FILE).open(&path);
+    let file = file.map_err(unusable(&path))?;
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => Err(Error::Taken { path: data.into() }),
@@ -162,12 +202,14 @@ pub(super) fn random_id() -> u64 {
     rand::random::<u64>().max(1)
 }
 
-fn write(data: &Path, name: &str, text: &str) -> Result<(), Error> {
+/// Replaces a private file atomically, and syncs it.
+pub(super) fn write(data: &Path, name: &str, text: &str) -> Result<(), Error> {
     let path = data.join(name);
     let write = || {
         let new = data.join(format!("{name}.new"));
-        fs::write(&new, text)?;
-        File::open(&new)?.sync_all()?;
+        let mut file = private::create_file(&new)?;
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
         fs::rename(&new, &path)?;
         File::open(data)?.sync_all()
     };

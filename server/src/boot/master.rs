@@ -10,6 +10,7 @@ use gristmill_raft::verify;
 use tokio::task::JoinHandle;
 use tonic::service::Routes;
 
+use super::admin_password::AdminPassword;
 use super::membership::{self, Membership};
 use super::process::Process;
 use super::{Error, MasterPart, Times, folder, restore};
@@ -64,7 +65,8 @@ impl Master {
         let kv = Synced::from(kv).on_sync(move |took| sync_metrics.record_sync(took));
         let disks = Disks { kv, files };
         let transport = Transport::new(channels.clone());
-        let accounts = part.access.accounts.clone();
+        let mut accounts = part.access.accounts.clone();
+        accounts.password_file = Some(Arc::new(AdminPassword::new(data)));
         #[cfg(feature = "kubernetes")]
         let kubernetes = match part.kubernetes_pools.clone() {
             Some(config) => Some(crate::pools::Kubernetes::connect(config, &world).await?),

@@ -3,6 +3,7 @@
 //! Opens the node's folder, store and listener. A master then creates or joins the cluster. The node serves until it is
 //! asked to stop. Before a worker exits, it uploads its segments to the store.
 
+mod admin_password;
 pub mod folder;
 mod form_cluster;
 mod master;

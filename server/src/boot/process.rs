@@ -19,7 +19,7 @@ use crate::net::channels::Channels;
 use crate::net::connector::Connector;
 use crate::net::listener::Listener;
 use crate::net::wire::Wire;
-use crate::store::Shared;
+use crate::store::{Location, Shared};
 use crate::tls::renew;
 use crate::world::World;
 
@@ -55,6 +55,14 @@ impl Process {
     ) -> Result<(Self, Listener), Error> {
         folder::make(&common.data)?;
         let lock = folder::lock(&common.data)?;
+        folder::close_data(&common.data);
+        if let Location::Folder(store) = &common.store {
+            folder::make(store)?;
+            if let Err(e) = folder::close_store(store) {
+                notes(Note::Trouble { what: e.to_string() });
+            }
+        }
+
         let log = notes.clone();
         let renewing = renew::begin(&common.wire, move |note| log(note)).map_err(Error::Signal)?;
         let times = Times::of_this_process(network);

@@ -105,7 +105,8 @@ pub(super) fn master(level: u32, pods: Option<Arc<dyn Pods>>) -> master::Options
     // Cheap password hashes save time. Their cost rises with the release, so that logins rehash passwords after an
     // upgrade.
     let cost = Cost { memory_kib: 4 + 4 * level, passes: 1 };
-    let accounts = Accounts { cost, first: true, password: Some(FIRST_PASSWORD.to_string().into()), reset: None };
+    let password = Some(FIRST_PASSWORD.to_string().into());
+    let accounts = Accounts { cost, first: true, password, password_file: None, reset: None };
     master::Options { log, leader: leader(), accounts, pods }
 }
 

@@ -408,8 +408,7 @@ fn users_log_in_and_out_on_the_command_line() {
     texts(&folder, 50);
     let mut node = Node::start(&folder, "serve", "data", "--password-cost 8KiB,1");
     until("the first password", || node.has_said("the first user is admin"));
-    let log = folder.read("data.log");
-    let password = log.split("the password ").nth(1).unwrap().split([';', ' ', '\n']).next().unwrap().to_string();
+    let password = folder.read("data/admin-password").trim().to_string();
     let at = format!("--at {}", node.address);
     let run = |arguments: &str, input: &str| answered(|| folder.fed(&format!("{arguments} {at}"), input));
     let good = |arguments: &str, input: &str| {

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
 use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
@@ -14,7 +15,7 @@ use super::audit::Audit;
 use super::consensus::Consensus;
 use super::driver::Driver;
 use super::passwords::Passwords;
-use super::users::{password_to_set, signing_key};
+use super::users::signing_key;
 use super::{Accounts, ApiError, Log, MasterEnv};
 use crate::auth::Secret;
 use crate::control::rights::Principal;
@@ -27,6 +28,19 @@ const INTERVAL: Duration = Duration::from_millis(500);
 const MAX_AUDIT_FILES: usize = 8;
 /// Name of the first user.
 const FIRST_USER: &str = "admin";
+
+/// A private file for the generated password of the first user. No log ever has that password.
+pub trait PasswordFile: fmt::Debug + Send + Sync {
+    /// The file's path, for messages.
+    fn name(&self) -> String;
+
+    /// Returns the password once it is on disk. Each call returns the same one, because a proposal that seems to have
+    /// failed may still be committed.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be written.
+    fn read_or_generate(&self) -> io::Result<Secret>;
+}
 
 /// Makes sure that somebody can log in.
 pub(super) struct FirstUser<'n, E: MasterEnv> {
@@ -78,10 +92,23 @@ impl<E: MasterEnv> FirstUser<'_, E> {
         }
     }
 
-    /// Creates the first user, and reports the password if it was generated.
+    /// The first user's password, and the name of its file if it was generated.
+    fn first_password(&self) -> io::Result<(Secret, Option<String>)> {
+        match (&self.accounts.password, &self.accounts.password_file) {
+            (Some(password), _) => Ok((password.clone(), None)),
+            (None, Some(file)) => Ok((file.read_or_generate()?, Some(file.name()))),
+            (None, None) => Err(io::Error::other("this master has neither a password nor a file for one")),
+        }
+    }
+
     async fn create_first_user(&self) {
-        let configured = self.accounts.password.as_ref().map(|password| password.expose().to_string());
-        let (password, generated) = password_to_set::<E::Rt>(configured.unwrap_or_default());
+        let report = |why: &dyn fmt::Display| {
+            self.env.note(Note::Trouble { what: format!("cannot create the first user: {why}") });
+        };
+        let (password, _) = match self.first_password() {
+            Ok(found) => found,
+            Err(e) => return report(&e),
+        };
 
         let create = async {
             let user = wire::UserRecord {
@@ -99,12 +126,11 @@ impl<E: MasterEnv> FirstUser<'_, E> {
 
         match create.await {
             Ok(Outcome::Accepted(wire::Accepted { already: false })) => {
-                let password = if generated.is_empty() { None } else { Some(Secret::from(generated)) };
-                self.env.note(Note::FirstUser { name: FIRST_USER.into(), password });
+                self.env.note(Note::FirstUser { name: FIRST_USER.into(), password: None });
             }
             // The next round retries if there is still no administrator.
             Ok(_) | Err(ApiError::NotLeader { .. }) => {}
-            Err(e) => self.env.note(Note::Trouble { what: format!("cannot create the first user: {e}") }),
+            Err(e) => report(&e),
         }
     }
 

@@ -53,6 +53,7 @@ use gristmill_raft::runtime::AsyncRuntime;
 use gristmill_raft::{Identity, Node};
 
 pub use error::{ApiError, Code};
+pub use first_user::PasswordFile;
 pub use history::LogReader;
 
 use super::env::Env;
@@ -95,8 +96,10 @@ pub struct Accounts {
     pub cost: Cost,
     /// Whether to create the first user if the cluster has no administrator.
     pub first: bool,
-    /// First user's password; generated and logged once if unset.
+    /// First user's password; taken from `password_file` if unset.
     pub password: Option<Secret>,
+    /// Where a generated password of the first user is kept.
+    pub password_file: Option<Arc<dyn PasswordFile>>,
     /// New password of the first user, set once when this master first leads.
     pub reset: Option<Secret>,
 }

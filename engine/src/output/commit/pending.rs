@@ -3,6 +3,9 @@
 //! To overwrite an old output, the new one is synced to disk and the two folders are exchanged; then the old one is
 //! checked and removed. If the check finds that the old folder is not a job's output, the exchange is undone. A process
 //! has a [`Claim`] on its hidden folder. The next job for the same output cleans up after the processes that have died.
+//!
+//! The hidden folder of an output that exists is closed to other accounts. It gets the old output's access when it is
+//! complete.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -14,10 +17,12 @@ use super::durable::{sync_folder, sync_tree};
 use super::target::{check, is_replaceable, neighbours, plain};
 use super::{BAD_RECORDS, Manifest, SUCCESS, lock_output};
 use crate::error::Error;
-use crate::file_system::{self, Ability, Claim, Entry, Wait};
+use crate::file_system::{self, Ability, Access, Claim, Entry, Wait};
 
 /// Maximum attempts of a step that another job can disturb, by removing a parent folder or by replacing the output.
 const TRIES: usize = 100;
+/// Completes "cannot … OUTPUT".
+const KEEP_ACCESS: &str = "keep the permissions of";
 
 /// A hidden folder where an output is being made. Removed when dropped, unless published.
 #[derive(Debug)]
@@ -27,6 +32,8 @@ pub(crate) struct Pending {
     published: bool,
     /// Whether the hidden folder is complete and on disk.
     is_durable: bool,
+    /// The access to the folder of the old output, when the job began.
+    old_access: Option<Access>,
     claim: Claim,
     /// Dropped after the claim, whose lock file is in one of these folders.
     _parents: Parents,
@@ -40,9 +47,15 @@ impl Pending {
         let target = plain(target);
         let (parent, prefix) = neighbours(&target);
         let parents = Parents::make(&parent)?;
-        let claim = parents.claim_folder(&prefix).map_err(Error::write("create a folder in", &parent))?;
+        let old_access = Access::of_folder(&target).map_err(Error::write("look up", &target))?;
+        let mode = if old_access.is_some() { 0o700 } else { 0o777 };
+        let claim = parents.claim_folder(&prefix, mode).map_err(Error::write("create a folder in", &parent))?;
 
-        let pending = Self { target, overwrite, published: false, is_durable: false, claim, _parents: parents };
+        let pending =
+            Self { target, overwrite, published: false, is_durable: false, old_access, claim, _parents: parents };
+        if let Some(access) = &pending.old_access {
+            access.for_staging().apply_at(pending.hidden()).map_err(Error::write(KEEP_ACCESS, &pending.target))?;
+        }
         pending.probe(Ability::RenameFolders)?;
         Ok(pending)
     }
@@ -134,6 +147,7 @@ impl Pending {
     pub(crate) fn publish(mut self, manifest: &Manifest, sync: bool) -> Result<(), Error> {
         let json = manifest.to_bytes().map_err(Error::write("write", SUCCESS))?;
         self.write(SUCCESS, |file| file.write_all(&json))?;
+        self.inherit_access().map_err(Error::write(KEEP_ACCESS, &self.target))?;
         if sync {
             self.make_durable()?;
         }
@@ -145,6 +159,16 @@ impl Pending {
             sync_folder(&parent).map_err(Error::write("sync", parent))?;
         }
         Ok(())
+    }
+
+    fn inherit_access(&self) -> io::Result<()> {
+        match &self.old_access {
+            _ if !self.overwrite => Ok(()),
+            _ if self.target.is_dir() => file_system::inherit_access(self.hidden(), &self.target),
+            // The old output was removed while the job ran.
+            Some(access) => access.apply_at(self.hidden()),
+            None => Ok(()),
+        }
     }
 
     fn make_durable(&mut self) -> Result<(), Error> {
@@ -248,8 +272,8 @@ impl Parents {
     }
 
     /// Creates a hidden folder.
-    fn claim_folder(&self, prefix: &OsStr) -> io::Result<Claim> {
-        let claim = || Claim::create(&self.parent, prefix, "", 0o777);
+    fn claim_folder(&self, prefix: &OsStr, mode: u32) -> io::Result<Claim> {
+        let claim = || Claim::create(&self.parent, prefix, "", mode);
         for _ in 1..TRIES {
             match claim() {
                 // Another job has failed, and has removed the parent folder that it had created.

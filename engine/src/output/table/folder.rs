@@ -12,7 +12,7 @@ use std::sync::Arc;
 use super::{Addition, Append, Commit, INTENTS, Original, Rewrite, Schema, Table};
 use super::{bad_records_of, check_replaced, is_origins, sample, separate_output};
 use crate::error::Error;
-use crate::file_system::{self, Ability, COPY, Entry, FolderLock, Wait, move_file};
+use crate::file_system::{self, Ability, COPY, Entry, FolderLock, Models, Wait, move_file};
 use crate::output::PartSummary;
 use crate::output::commit::{BAD_RECORDS, Manifest, Pending, SUCCESS, read_manifest, recover};
 use crate::scratch::{Folder, Scratch as _, TempFolder};
@@ -231,7 +231,7 @@ impl Staging {
     fn create(&self) -> io::Result<()> {
         let folder = &self.table;
         let first_manifest = folder.join(COPY);
-        move_file(&self.write_hidden("empty", &Table::empty())?, &first_manifest, folder)?;
+        move_file(&self.write_hidden("empty", &Table::empty())?, &first_manifest, folder, None)?;
 
         // A cluster creates its tables without the lock.
         match file_system::rename_to_free(Entry::at(&first_manifest), Entry::at(&folder.join(SUCCESS))) {
@@ -251,38 +251,43 @@ impl Staging {
         let (intent_name, intent_bytes) = &commit.intent;
         let intent = self.write_hidden("intent", intent_bytes)?;
 
-        let mut moves = vec![(intent, folder.join(intent_name))];
+        let mut moves = vec![(intent, PathBuf::from(intent_name))];
         if manifest.bad_records > 0 {
-            moves.push((staged.join(BAD_RECORDS), folder.join(bad_records_of(job))));
+            moves.push((staged.join(BAD_RECORDS), bad_records_of(job).into()));
         }
         for (index, name_in_table) in &commit.parts {
             let staged_name = &manifest.parts[*index].name;
-            moves.push((staged.join(staged_name), folder.join(name_in_table)));
+            moves.push((staged.join(staged_name), name_in_table.into()));
         }
 
         for (number, rewrite) in commit.rewrites.iter().enumerate() {
-            moves.push((self.path_of_copy(number), folder.join(&rewrite.name)));
+            moves.push((self.path_of_copy(number), rewrite.name.as_str().into()));
         }
         if let Some((name, bytes)) = &commit.empty_part {
-            moves.push((self.write_hidden("part", bytes)?, folder.join(name)));
+            moves.push((self.write_hidden("part", bytes)?, name.into()));
         }
 
+        // Choose the access of all files while the table has only its earlier ones.
+        let mut models = Models::of(folder);
+        let manifest_access = models.file(SUCCESS.as_ref())?;
+        let accesses = moves.iter().map(|(_, name)| models.file(name)).collect::<io::Result<Vec<_>>>()?;
+
         let mut parents = std::collections::BTreeSet::new();
-        for (from, to) in &moves {
-            let parent = to.parent().unwrap_or(folder);
+        for ((from, name), access) in moves.iter().zip(&accesses) {
+            let parent = name.parent().unwrap_or(Path::new(""));
             let is_new = parents.insert(parent);
             if is_new {
-                file_system::refresh_path(parent);
-                fs::create_dir_all(parent)?;
+                file_system::refresh_path(&folder.join(parent));
+                models.create_folder(parent)?;
             }
-            move_file(from, to, folder)?;
+            move_file(from, &folder.join(name), folder, access.as_ref())?;
         }
 
         for parent in parents {
-            sync_folders(parent, folder)?;
+            sync_folders(&folder.join(parent), folder)?;
         }
 
-        move_file(&next_manifest, &folder.join(SUCCESS), folder)?;
+        move_file(&next_manifest, &folder.join(SUCCESS), folder, manifest_access.as_ref())?;
         sync_folders(folder, folder)
     }
 
@@ -338,11 +343,7 @@ fn sweep(folder: &Path, table: &Table, intent: &Path) -> io::Result<()> {
     }
 
     for path in paths {
-        if let Err(e) = fs::remove_file(&path)
-            && e.kind() != io::ErrorKind::NotFound
-        {
-            return Err(e);
-        }
+        file_system::remove_if_present(&path)?;
         for parent in path.ancestors().skip(1) {
             if parent == folder {
                 break;

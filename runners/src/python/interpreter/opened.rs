@@ -9,6 +9,7 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use gristmill_engine::error::Error;
+use gristmill_engine::file_system::private;
 use gristmill_engine::job::Observer;
 
 use crate::python::saved::shelf::unless_missing;
@@ -57,7 +58,7 @@ impl OpenedLog {
 
         let temporary = self.path.with_extension("new");
         let write = || {
-            fs::create_dir_all(self.path.parent().unwrap_or(&self.path))?;
+            private::create_folder(self.path.parent().unwrap_or(&self.path))?;
             fs::write(&temporary, content)?;
             fs::rename(&temporary, &self.path)
         };

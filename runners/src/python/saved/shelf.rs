@@ -15,6 +15,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use gristmill_engine::file_system::private::{self, Audience};
 use gristmill_engine::job::CheckpointStore;
 use serde::Deserialize;
 use tempfile::NamedTempFile;
@@ -110,7 +111,7 @@ pub(super) fn begin_run(folder: &Path) -> io::Result<File> {
     // The folder is hidden until it is locked. Otherwise another job could take it for abandoned.
     let parent = folder.parent().unwrap_or(folder);
     let hidden = parent.join(format!(".{}", folder.file_name().unwrap_or_default().display()));
-    fs::create_dir_all(&hidden)?;
+    private::create_folder(&hidden)?;
     let lock = File::create(hidden.join(LOCK))?;
 
     // Some file systems have no locks. There, `is_running` says that no job ever ends.
@@ -126,9 +127,10 @@ fn is_running(folder: &Path) -> bool {
     }
 }
 
-/// Creates a hidden file that gets the usual permissions, so that other users can share the checkpoint.
+/// Creates a hidden file that a group can read if it shares the checkpoint.
 pub(super) fn temporary_in(folder: &Path) -> io::Result<NamedTempFile> {
-    tempfile::Builder::new().permissions(fs::Permissions::from_mode(0o666)).tempfile_in(folder)
+    let mode = Audience::of_path(folder).file_mode();
+    tempfile::Builder::new().permissions(fs::Permissions::from_mode(mode)).tempfile_in(folder)
 }
 
 impl Shelf {
@@ -239,7 +241,7 @@ impl Shelf {
         match self {
             Self::Folder(root) => {
                 let folder = root.join("packs");
-                fs::create_dir_all(&folder)?;
+                private::create_folder(&folder)?;
                 file.as_file().sync_all()?;
                 file.persist(root.join(name))?;
 

@@ -22,9 +22,10 @@ use gristmill_engine::app::Format;
 use gristmill_engine::codec::{Compression, Decoder, HEAD};
 use gristmill_engine::error::Error;
 use gristmill_engine::exec::Threads;
+use gristmill_engine::file_system::private;
 use gristmill_engine::job::{Context, Job, Observer, Options};
 use gristmill_engine::registry::{Entry, Files};
-use gristmill_engine::scratch::{Folder, Mapping, Scratch, Slice, map_file};
+use gristmill_engine::scratch::{Folder, Mapping, Scratch, Slice, TempFolder, map_file};
 use gristmill_engine::task::plan::TASK_BYTES;
 use gristmill_engine::task::{
     MapTask, Object, Objects, PartOutput, Range, ReduceTask, Segment, SegmentBytes, TaskInfo, TaskPlan,
@@ -121,7 +122,10 @@ pub(super) fn run(program: &str, entries: &[Entry], matches: &ArgMatches) -> Res
     let status = finish(channel.status(&id))?;
     let temporary = match matches.get_one::<PathBuf>("keep") {
         Some(_) => None,
-        None => Some(tempfile::tempdir().map_err(|e| Failure::System("create a temporary folder", e))?),
+        None => {
+            let folder = TempFolder::new(&std::env::temp_dir(), "debug");
+            Some(folder.map_err(|e| Failure::System("create a temporary folder", e))?)
+        }
     };
 
     let kept = matches.get_one::<PathBuf>("keep").map(PathBuf::as_path);
@@ -275,7 +279,7 @@ impl<'a> LocalRerun<'a> {
         for (number, stretches) in needed {
             let object = &self.listing[number as usize];
             let path = self.folder.join(format!("input-{number:05}"));
-            let file = File::create(&path).map_err(file_error("create", &path))?;
+            let file = private::create_file(&path).map_err(file_error("create", &path))?;
             file.set_len(object.len).map_err(file_error("extend", &path))?;
             for (start, end) in joined(stretches) {
                 self.copy(object, start, end, &file, &path)?;
@@ -533,7 +537,7 @@ fn app_files(channel: &Client, app: &api::App, folder: &Path) -> Result<BTreeMap
     let mut copies = BTreeMap::new();
     let mut downloaded = BTreeSet::new();
     let app_folder = folder.join("app");
-    fs::create_dir_all(&app_folder).map_err(file_error("create", &app_folder))?;
+    private::create_folder(&app_folder).map_err(file_error("create", &app_folder))?;
 
     for file in &app.files {
         let path = app_folder.join(hex(&file.digest));

@@ -6,6 +6,8 @@
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
+use gristmill_engine::file_system::private;
+
 use super::{glob, owners};
 use crate::cli::output::Failure;
 
@@ -245,7 +247,11 @@ fn folder() -> Result<PathBuf, Failure> {
     } else {
         return Err(Failure::Usage(format!("cannot locate the folder that stands for HDFS; set {VARIABLE}")));
     };
-    Ok(data.join("gristmill/hdfs"))
+
+    // The user has not named this folder, so it is private. `Hdfs::open` reports a folder that cannot be created.
+    let folder = data.join("gristmill/hdfs");
+    let _ = private::create_folder(&folder);
+    Ok(folder)
 }
 
 /// The user's name. Relative paths start in this user's home folder.

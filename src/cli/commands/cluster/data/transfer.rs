@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use clap::ArgMatches;
 use gristmill_cluster::store::Name;
 use gristmill_engine::error::Error;
+use gristmill_engine::file_system::{Access, create_with};
 use gristmill_proto::v1 as api;
 use indicatif::{ProgressBar, ProgressStyle};
 
@@ -233,9 +234,10 @@ fn download_to(
 
     let parent = target.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     fs::create_dir_all(parent).map_err(file_error("create", parent))?;
-    let mut builder = tempfile::Builder::new();
-    let builder = builder.prefix(".gristmill-").permissions(std::os::unix::fs::PermissionsExt::from_mode(0o644));
-    let mut temporary = builder.tempfile_in(parent).map_err(file_error("create a file in", parent))?;
+    let access = Access::of_file(target).map_err(file_error("look up", target))?;
+    let create = |path: &Path| create_with(path, access.as_ref());
+    let temporary = tempfile::Builder::new().prefix(".gristmill-").make_in(parent, create);
+    let mut temporary = temporary.map_err(file_error("create a file in", parent))?;
     block_on(download(client, file, bar, &mut |piece| {
         temporary.write_all(piece).map_err(file_error("write", target))
     }))?;

@@ -35,7 +35,7 @@ pub(super) fn flags(command: Command) -> Command {
         .arg(file(
             "admin-password-file",
             "File whose first line is the password of the first user, admin; by default a password is generated and \
-             logged once",
+             written to the file admin-password in the data folder",
         ))
         .arg(file(
             "recover-admin",
@@ -73,6 +73,7 @@ pub(super) fn access(matches: &ArgMatches) -> Result<Access, Failure> {
         cost: matches.get_one::<Cost>("password-cost").copied().unwrap_or_default(),
         first: login,
         password: secret("admin-password-file")?,
+        password_file: None,
         reset: secret("recover-admin")?,
     };
 

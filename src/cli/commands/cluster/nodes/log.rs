@@ -11,7 +11,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use clap::{Arg, ValueEnum, builder::EnumValueParser};
-use gristmill_cluster::auth::Secret;
 use gristmill_cluster::control::history::{attempt_name, task_name};
 use gristmill_cluster::node::env::{Leaving, Note};
 use gristmill_proto::internal::v1::failure::Cause;
@@ -170,10 +169,7 @@ fn line_of(program: &str, note: &Note) -> Option<Line> {
         Note::Follows { term } => {
             Line::new(Level::INFO, "leads no longer", vec![("term", (*term).into())], "no longer leads".into())
         }
-        Note::FirstUser { name, password } => {
-            let text = first_user(program, name, password.as_ref());
-            Line::new(Level::INFO, &text, vec![("user", name.as_str().into())], text.clone())
-        }
+        Note::FirstUser { name, .. } => first_user(program, name, None),
         Note::Trouble { what } => Line::new(Level::WARN, what, Vec::new(), what.clone()),
         Note::StepError { job, doing, why } => {
             let text = format!("{doing} job {job} failed: {why}");
@@ -233,15 +229,18 @@ fn job_ended(job: &str, state: JobState, reason: Reason, took: Duration) -> Line
     Line::new(level, "job ended", fields, text)
 }
 
-/// The message about the first user, who manages the other users. It is logged only once.
-fn first_user(program: &str, name: &str, password: Option<&Secret>) -> String {
+/// The line about the first user, who manages the other users. It is logged only once.
+fn first_user(program: &str, name: &str, password_file: Option<&str>) -> Line {
     let login = format!("log in with `{program} login {name}`");
-    match password {
-        Some(password) => {
-            format!("the first user is {name}, with the password {}; {login} and change it", password.expose())
+    let mut fields = vec![("user", name.into())];
+    let text = match password_file {
+        Some(file) => {
+            fields.push(("password_file", file.into()));
+            format!("the first user is {name}, whose password is in {file}; {login} and change it")
         }
         None => format!("the first user is {name}; {login}"),
-    }
+    };
+    Line::new(Level::INFO, &text, fields, text.clone())
 }
 
 /// Rate limits for each kind of line: a burst, and then one line per [`LINE_INTERVAL`]. This is the generic cell rate

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::ArgMatches;
+use gristmill_engine::file_system::private;
 use zeroize::Zeroizing;
 
 use crate::cli::client::max_wait;
@@ -89,8 +90,8 @@ fn read(path: &Path) -> Result<Proof, Failure> {
 fn read_or_create(data: &Path) -> Result<Proof, Failure> {
     let path = data.join(NAME);
     let failed = |source| Failure::File { action: "create", path: path.clone(), source };
-    std::fs::create_dir_all(data).map_err(failed)?;
-    match OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path) {
+    private::create_folder(data).map_err(failed)?;
+    match OpenOptions::new().write(true).create_new(true).mode(private::FILE).open(&path) {
         Ok(mut file) => {
             let secret = Zeroizing::new(format!("{:032x}{:032x}\n", rand::random::<u128>(), rand::random::<u128>()));
             file.write_all(secret.as_bytes()).and_then(|()| file.sync_all()).map_err(failed)?;

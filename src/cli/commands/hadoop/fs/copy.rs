@@ -9,6 +9,8 @@ use std::io::{self, Read};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
+use gristmill_engine::file_system::{Access, create_with, remove_if_present};
+
 use super::Shell;
 use crate::cli::commands::hadoop::files::{Item, fault, missing};
 use crate::cli::commands::hadoop::paths::Place;
@@ -225,8 +227,7 @@ fn copy_file(shell: &Shell<'_>, item: &Item, target: &Place) -> Result<(), Strin
     }
 
     let preserve_metadata = || {
-        // Set the time first, because the new permissions may make the file read-only.
-        File::options().append(true).open(&target.path)?.set_modified(item.meta.modified()?)?;
+        File::open(&target.path)?.set_modified(item.meta.modified()?)?;
         // Omit the setuid and setgid bits, because the copy may have another owner.
         fs::set_permissions(&target.path, Permissions::from_mode(item.meta.mode() & 0o1777))
     };
@@ -239,10 +240,13 @@ fn write(source: &mut dyn Read, target: &Place) -> Result<(), String> {
     let mut temp_path = target.path.clone().into_os_string();
     temp_path.push(UNFINISHED);
     let temp_path = PathBuf::from(temp_path);
-    let written = File::create(&temp_path)
-        .and_then(|mut file| io::copy(source, &mut file))
-        .and_then(|_| fs::rename(&temp_path, &target.path));
-    written.map_err(|e| {
+    let mut replace = || {
+        let access = Access::of_file(&target.path)?;
+        remove_if_present(&temp_path)?;
+        io::copy(source, &mut create_with(&temp_path, access.as_ref())?)?;
+        fs::rename(&temp_path, &target.path)
+    };
+    replace().map_err(|e| {
         // Report the first error, even if the partial file cannot be removed.
         let _ = fs::remove_file(&temp_path);
         fault(target, &e)
