@@ -28,7 +28,7 @@ use gristmill_engine::output::commit::{SUCCESS, lock_output};
 use gristmill_engine::scratch::{Mapping, TempFolder};
 
 /// Folder of hidden files, which are not linked to their final names yet.
-const HIDDEN: &str = ".gristmill-tmp";
+pub(super) const HIDDEN: &str = ".gristmill-tmp";
 /// Maximum number of attempts to create a link. An attempt can fail because another node concurrently removes its
 /// folder.
 const MAX_TRIES: usize = 10;
@@ -200,6 +200,25 @@ impl Folder {
         file_system::exchange(new, target, Entry { name: spare_name.as_ref(), ..new })
     }
 
+    /// Opens the folder that `prefix` names up to its last slash. `None` if there is no such folder.
+    pub(super) fn open_for_listing(&self, prefix: &str) -> Result<Option<OwnedFd>, Error> {
+        let below = beneath::folder_of(prefix);
+        if !below.is_empty() {
+            Name::new(below)?;
+        }
+
+        let fail = |e| failed("list", format!("'{prefix}'"), e);
+        let root = self.root_for(below).map_err(fail)?;
+        let folder = match below {
+            "" => openat(&root, ".", OPEN_FOLDER, Mode::empty()).map_err(io::Error::from),
+            below => beneath::at(&root, below, OPEN_FOLDER),
+        };
+        match folder {
+            Err(e) if is_missing(&e) || beneath::is_link(&e) => Ok(None),
+            folder => folder.map(Some).map_err(fail),
+        }
+    }
+
     /// Recursively adds the objects in `folder` whose names begin with `prefix` to `found`. `below` is the folder's
     /// name in the store.
     fn walk(&self, folder: &OwnedFd, below: &str, prefix: &str, found: &mut Page) -> io::Result<()> {
@@ -263,7 +282,7 @@ fn sync_partitions(root: &OwnedFd, name: &Name) -> io::Result<()> {
 }
 
 /// The names in a folder, except those that the file system uses for itself.
-fn names_in(folder: &OwnedFd) -> io::Result<Vec<String>> {
+pub(super) fn names_in(folder: &OwnedFd) -> io::Result<Vec<String>> {
     let read = || -> io::Result<Vec<String>> {
         let mut names = Vec::new();
         for entry in Dir::read_from(folder)? {
@@ -308,7 +327,7 @@ fn is_folder(stat: &Stat) -> bool {
 }
 
 #[allow(clippy::unnecessary_cast, reason = "these fields have other types on other platforms")]
-fn meta_of(stat: &Stat) -> Meta {
+pub(super) fn meta_of(stat: &Stat) -> Meta {
     let version = format!("{:x}-{:x}-{:x}.{:x}", stat.st_ino, stat.st_size, stat.st_mtime, stat.st_mtime_nsec);
     let seconds = u64::try_from(stat.st_mtime).unwrap_or(0);
     let modified_ms = seconds.saturating_mul(1000) + stat.st_mtime_nsec / 1_000_000;
@@ -316,7 +335,7 @@ fn meta_of(stat: &Stat) -> Meta {
     Meta { len: stat.st_size as u64, version: Version(version), modified_ms, changed_ns }
 }
 
-fn failed(action: &str, name: impl std::fmt::Display, e: io::Error) -> Error {
+pub(super) fn failed(action: &str, name: impl std::fmt::Display, e: io::Error) -> Error {
     let (kind, text) = match (e.kind(), e.raw_os_error()) {
         (ErrorKind::NotFound, _) => (Kind::NotFound, "it does not exist".into()),
         (ErrorKind::AlreadyExists, _) | (ErrorKind::DirectoryNotEmpty, _) => {
@@ -431,21 +450,9 @@ impl Store for Folder {
 
     async fn list(&self, prefix: &str, after: Option<&Name>) -> Result<Page, Error> {
         let mut found = Page::default();
-        let below = prefix.rsplit_once('/').map_or("", |(below, _)| below);
-        if !below.is_empty() {
-            Name::new(below)?;
-        }
-
-        let fail = |e| failed("list", format!("'{prefix}'"), e);
-        let root = self.root_for(below).map_err(fail)?;
-        let folder = match below {
-            "" => openat(&root, ".", OPEN_FOLDER, Mode::empty()).map_err(io::Error::from),
-            below => beneath::at(&root, below, OPEN_FOLDER),
-        };
-        match folder {
-            Ok(folder) => self.walk(&folder, below, prefix, &mut found).map_err(fail)?,
-            Err(e) if is_missing(&e) || beneath::is_link(&e) => {}
-            Err(e) => return Err(fail(e)),
+        if let Some(folder) = self.open_for_listing(prefix)? {
+            let walked = self.walk(&folder, beneath::folder_of(prefix), prefix, &mut found);
+            walked.map_err(|e| failed("list", format!("'{prefix}'"), e))?;
         }
 
         let Page { objects: mut found, mut left_out, .. } = found;

@@ -158,7 +158,10 @@ async fn list_folder_or_glob<S: Store>(store: &S, pattern: &str) -> Result<(Patt
 }
 
 /// Reads one version of a manifest, which a commit may replace meanwhile.
-pub(crate) async fn latest_content<S: Store>(store: &S, name: &Name) -> Result<Vec<u8>, Error> {
+///
+/// # Errors
+/// Fails if the manifest is missing or too large, or if the store fails.
+pub async fn latest_content<S: Store>(store: &S, name: &Name) -> Result<Vec<u8>, Error> {
     for _ in 0..knob!(MAX_READS, 1, 2) {
         let meta = store.head(name).await?;
         if meta.len == 0 {

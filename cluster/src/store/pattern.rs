@@ -34,6 +34,14 @@ impl Pattern {
             };
             return Ok(Self { prefix, matcher: Some(glob.compile_matcher()), name: String::new() });
         }
+        Self::literal(text)
+    }
+
+    /// The name of an object or a folder, whatever characters it has.
+    ///
+    /// # Errors
+    /// [`Kind::Denied`] if the name is invalid.
+    pub fn literal(text: &str) -> Result<Self, Error> {
         let folder = Self::folder(text)?;
         // `a/` matches the objects below it, never an object `a`.
         Ok(if text.ends_with('/') { folder } else { Self { prefix: folder.name.clone(), ..folder } })
@@ -46,7 +54,8 @@ impl Pattern {
         Ok(Self { prefix, matcher: None, name })
     }
 
-    pub(crate) fn has_wildcards(text: &str) -> bool {
+    /// Whether [`Pattern::new`] takes this text for a glob.
+    pub fn has_wildcards(text: &str) -> bool {
         text.contains(SPECIAL)
     }
 

@@ -100,12 +100,12 @@ fn without_odd_keys(page: &[u8]) -> Result<(Bytes, OddKeys), quick_xml::Error> {
         let position = reader.buffer_position() as usize;
         match reader.read_event()? {
             Event::Start(tag) => match tag.name().as_ref() {
-                b"Contents" | b"Blob" => {
+                b"Contents" | b"Blob" | b"CommonPrefixes" | b"BlobPrefix" => {
                     entry_start = position;
                     key = None;
                     length = None;
                 }
-                b"Key" | b"Name" if key.is_none() => {
+                b"Key" | b"Name" | b"Prefix" if key.is_none() => {
                     let text = reader.read_text(tag.name())?.decode()?.into_owned();
                     key = Some(unescape(&text)?.into_owned());
                 }
@@ -114,9 +114,15 @@ fn without_odd_keys(page: &[u8]) -> Result<(Bytes, OddKeys), quick_xml::Error> {
                 }
                 _ => {}
             },
-            Event::End(tag) if matches!(tag.name().as_ref(), b"Contents" | b"Blob") => {
+            Event::End(tag) => {
+                let is_prefix = match tag.name().as_ref() {
+                    b"Contents" | b"Blob" => false,
+                    b"CommonPrefixes" | b"BlobPrefix" => true,
+                    _ => continue,
+                };
                 let Some(key) = key.take() else { continue };
-                if is_representable(&key) {
+                let path = if is_prefix { key.strip_suffix('/').unwrap_or(&key) } else { &key };
+                if !path.is_empty() && is_representable(path) {
                     continue;
                 }
                 kept.extend_from_slice(&page[copied_until..entry_start]);
@@ -167,6 +173,11 @@ mod tests {
                      </Name></Metadata></Blob><BlobPrefix><Name>p/</Name></BlobPrefix></Blobs></E>";
         let without = "<E><Blobs><BlobPrefix><Name>p/</Name></BlobPrefix></Blobs></E>";
         assert_eq!(sift(azure), (without.to_string(), vec!["a//b".to_string()]));
+
+        let folder = |prefix: &str| format!("<CommonPrefixes><Prefix>{prefix}</Prefix></CommonPrefixes>");
+        let (kept, left_out) = sift(&page(&["/", "a//", "a/b/"].map(folder)));
+        assert_eq!(kept, page(&[folder("a/b/")]));
+        assert_eq!(left_out, ["/", "a//"]);
     }
 
     #[test]

@@ -20,6 +20,8 @@ pub(crate) mod identity;
 #[cfg(feature = "objects")]
 pub mod inputs;
 #[cfg(feature = "objects")]
+mod levels;
+#[cfg(feature = "objects")]
 mod objects;
 #[cfg(feature = "objects")]
 mod open;
@@ -43,7 +45,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use gristmill_cluster::store::{Error, Folder, Kind, Meta, Name, Page, Publish, Store, Version};
+use gristmill_cluster::store::{Error, Folder, Kind, Level, Meta, Name, Page, Publish, Store, Tally, Version};
 use gristmill_engine::scratch::Mapping;
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
@@ -199,6 +201,29 @@ impl Backend {
     #[cfg(not(feature = "objects"))]
     async fn attach(attach: &Attach) -> Result<Self, Error> {
         Self::open(&attach.location, Err).await
+    }
+
+    async fn level(&self, prefix: &str, after: &str, limit: usize) -> Result<Level, Error> {
+        match self {
+            Self::Folder(folder) => {
+                let prefix = prefix.to_string();
+                let after = after.to_string();
+                run_blocking(folder, move |folder| async move { folder.level(&prefix, &after, limit) }).await
+            }
+            #[cfg(feature = "objects")]
+            Self::Objects(objects) => objects.level(prefix, after, limit).await,
+        }
+    }
+
+    async fn tally(&self, prefix: &str, limit: usize) -> Result<Tally, Error> {
+        match self {
+            Self::Folder(folder) => {
+                let prefix = prefix.to_string();
+                run_blocking(folder, move |folder| async move { folder.tally(&prefix, limit) }).await
+            }
+            #[cfg(feature = "objects")]
+            Self::Objects(objects) => objects.tally(prefix, limit).await,
+        }
     }
 }
 

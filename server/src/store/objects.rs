@@ -81,7 +81,7 @@ pub(super) struct Inner {
     pub(super) client: Client,
     location: Location,
     /// Prefix of all keys: empty, or ends in a slash.
-    prefix: String,
+    pub(super) prefix: String,
     pub(super) limits: Limits,
     /// Whether the service has been seen to refuse the replacement of another version.
     compares_versions: AtomicBool,
@@ -103,7 +103,7 @@ impl Client {
         }
     }
 
-    fn pages(&self) -> &dyn PaginatedListStore {
+    pub(super) fn pages(&self) -> &dyn PaginatedListStore {
         match self {
             Self::S3(client, _) => client,
             Self::Azure(client) => client,
@@ -128,7 +128,7 @@ fn version(meta: &ObjectMeta) -> Version {
     Version(tag.unwrap_or_else(|| meta.last_modified.to_rfc3339()))
 }
 
-fn meta_of(meta: &ObjectMeta) -> Meta {
+pub(super) fn meta_of(meta: &ObjectMeta) -> Meta {
     // Truncate to whole seconds, so that listings and lookups agree: MinIO lists milliseconds, but the `Last-Modified`
     // header has none.
     let modified_ms = u64::try_from(meta.last_modified.timestamp()).unwrap_or(0).saturating_mul(1000);
@@ -419,15 +419,7 @@ impl Store for Objects {
     async fn list(&self, prefix: &str, after: Option<&Name>) -> Result<Page, Error> {
         let full_prefix = format!("{}{prefix}", self.0.prefix);
         let offset = after.filter(|after| after.as_str() >= prefix).map(|after| format!("{}{after}", self.0.prefix));
-
-        // Azure and its emulator escape queries differently. To work with both, send the prefix only up to its first
-        // special character, and filter the results below.
-        let is_plain = |c: char| c.is_ascii_alphanumeric() || "/-_.".contains(c);
-        let sent_prefix = match &self.0.client {
-            Client::Azure(_) => full_prefix.split(|c| !is_plain(c)).next().unwrap_or_default(),
-            // MinIO refuses a prefix whose last component is `.` or `..`.
-            _ => full_prefix.trim_end_matches('.'),
-        };
+        let sent_prefix = self.sendable_prefix(&full_prefix);
 
         let mut token = None;
         let mut left_out = Vec::new();
@@ -511,6 +503,17 @@ impl Store for Objects {
 }
 
 impl Objects {
+    /// The part of a prefix of keys that a listing can ask for. The caller must filter the results.
+    pub(super) fn sendable_prefix<'p>(&self, prefix: &'p str) -> &'p str {
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || "/-_.".contains(c);
+        match &self.0.client {
+            // Azure and its emulator escape queries differently. Both take a prefix without special characters.
+            Client::Azure(_) => prefix.split(|c| !is_plain(c)).next().unwrap_or_default(),
+            // MinIO refuses a prefix whose last component is `.` or `..`.
+            _ => prefix.trim_end_matches('.'),
+        }
+    }
+
     /// Returns the key, without the store's prefix, if it is not a valid [`Name`]. Otherwise returns `None`.
     fn unusable_name(&self, key: &str) -> Option<String> {
         let key = key.strip_prefix(&self.0.prefix)?;

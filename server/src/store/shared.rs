@@ -7,7 +7,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use gristmill_cluster::store::{Attached, Error, Kind, Meta, Name, Page, Publish, Store, Version, within};
+use gristmill_cluster::store::{
+    Attached, Error, Kind, Level, Meta, Name, Page, Publish, Store, Tally, Version, within,
+};
 use gristmill_engine::scratch::Mapping;
 
 use super::{Attach, Backend, Location};
@@ -139,6 +141,18 @@ impl Shared {
         let places = buckets.filter_map(|(url, backend)| Some(Place { backend, url, rest: within(url, name)? }));
         let text = || format!("{name} is in no bucket that is attached to this node; give all nodes the same --attach");
         places.max_by_key(|place| place.url.len()).ok_or_else(|| Error::new(Kind::Denied, text()))
+    }
+
+    /// Lists a page of one level of a folder. See [`Folder::level`](gristmill_cluster::store::Folder::level).
+    pub(crate) async fn level(&self, prefix: &str, after: &str, limit: usize) -> Result<Level, Error> {
+        let place = self.place(prefix)?;
+        self.observed("list", &place, place.backend.level(place.rest, after, limit)).await
+    }
+
+    /// Adds up the objects below a folder. Stops after about `limit` of them.
+    pub(crate) async fn tally(&self, prefix: &str, limit: usize) -> Result<Tally, Error> {
+        let place = self.place(prefix)?;
+        self.observed("list", &place, place.backend.tally(place.rest, limit)).await
     }
 
     /// Reports each call to the store to `report`.

@@ -13,6 +13,10 @@ use crate::control::spec;
 use crate::publish::{self, obstacle};
 use crate::store::{Error, Kind, Name, Pattern, Store as _, found_as_literal};
 
+pub(super) fn invalid_input(e: Error) -> ApiError {
+    refused(Code::Invalid, e.text, "correct the name of the input")
+}
+
 /// Checks new jobs against the store.
 pub(super) struct Admission<'n, E: MasterEnv> {
     pub(super) env: &'n E,
@@ -29,6 +33,7 @@ impl<E: MasterEnv> Admission<'_, E> {
                 Ok(true) => {}
                 Ok(false) if self.may_be_empty(job, n).await => {}
                 Ok(false) => {
+                    Pattern::new(input).map_err(invalid_input)?;
                     let message = format!("no object in the store matches {input}");
                     let advice = "upload the files with `gristmill data put`, or correct the name";
                     return Err(refused(Code::NotFound, message, advice));
@@ -94,8 +99,6 @@ impl<E: MasterEnv> Admission<'_, E> {
     /// Whether an input matches any object. Lists only one page, and assumes a match if there are more pages.
     async fn matches_any(&self, input: &str, hidden: Hidden) -> Result<bool, Error> {
         let store = self.env.store();
-        // `may_run` has already rejected invalid patterns.
-        let Ok(pattern) = Pattern::new(input) else { return Ok(true) };
         if let Ok(name) = Name::new(input) {
             let head = store.head(&name).await;
             if found_as_literal(input, head)?.is_some() {
@@ -109,6 +112,8 @@ impl<E: MasterEnv> Admission<'_, E> {
                 return Ok(true);
             }
         }
+
+        let Ok(pattern) = Pattern::new(input) else { return Ok(false) };
         Ok(pattern.is_glob() && self.has_input(&pattern, hidden).await?)
     }
 

@@ -15,7 +15,7 @@ use gristmill_proto::v1 as api;
 use gristmill_raft::runtime::Instant as _;
 
 use super::MasterEnv;
-use super::admission::Admission;
+use super::admission::{Admission, invalid_input};
 use super::audit::Audit;
 use super::consensus::Consensus;
 use super::driver::Driver;
@@ -48,7 +48,7 @@ pub(super) struct Submissions<'n, E: MasterEnv> {
 }
 
 impl<E: MasterEnv> Submissions<'_, E> {
-    /// Checks that all inputs are valid patterns, and that `who` may submit jobs, read all inputs, write the output and
+    /// Checks that all inputs are valid names or patterns, and that `who` may submit jobs, read all inputs, write the output and
     /// use the secrets.
     fn may_run(&self, who: &Principal, spec: &api::JobSpec) -> Result<(), ApiError> {
         if !who.rights.has(Right::JobsSubmit) {
@@ -58,8 +58,8 @@ impl<E: MasterEnv> Submissions<'_, E> {
         let denied =
             |verb, name| refused(Code::Denied, format!("you may not {verb} {name}"), &self.files.advice(who, name));
         for input in &spec.inputs {
-            let pattern =
-                Pattern::new(input).map_err(|e| refused(Code::Invalid, e.text, "correct the name of the input"))?;
+            // An invalid glob, such as `a[`, may be the name of a file.
+            let pattern = Pattern::new(input).or_else(|e| Pattern::literal(input).map_err(|_| invalid_input(e)))?;
             // Checking the prefix is enough, because every name that matches the pattern begins with it.
             if !self.files.may_read(who, pattern.prefix()) {
                 return Err(denied("read", input));

@@ -33,8 +33,8 @@ pub struct Schema {
     /// For Parquet: a batch without rows, in Arrow's IPC format and base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     arrow: Option<String>,
-    /// For JSON Lines, which has no columns: the keys in the first rows of each commit. They serve only to notice a
-    /// renamed key.
+    /// For JSON Lines, which has no columns: the keys in the first rows of each commit. They serve to notice a renamed
+    /// key, and are shown to people.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     keys: BTreeSet<String>,
 }
@@ -47,6 +47,10 @@ impl Schema {
 
     pub(super) fn names(&self) -> &[String] {
         &self.columns
+    }
+
+    pub(super) fn keys(&self) -> &BTreeSet<String> {
+        &self.keys
     }
 
     /// The name and the type of each column. Only Parquet has types.

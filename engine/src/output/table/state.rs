@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::listed::partition_of;
+use super::listed::{is_versioned, partition_of, version_of};
 use super::{Summary, Table, with_records};
 use crate::output::commit::PartEntry;
 use crate::row::OutputFormat;
@@ -53,6 +53,31 @@ impl Table {
     /// The name and the type of each column that the table has recorded. Only Parquet has types.
     pub fn column_types(&self) -> Vec<(String, String)> {
         self.log.schema.types()
+    }
+
+    /// For JSON Lines, the keys that the table has seen in the first rows of its commits.
+    pub fn recorded_keys(&self) -> impl Iterator<Item = &str> {
+        self.log.schema.keys().iter().map(String::as_str)
+    }
+
+    /// The parts that its manifest lists, in order.
+    pub fn parts(&self) -> &[PartEntry] {
+        &self.manifest.parts
+    }
+
+    /// The listed part that has this path in the table.
+    pub fn part(&self, path: &str) -> Option<&PartEntry> {
+        self.parts().iter().find(|part| part.name == path)
+    }
+
+    /// The listed parts in and below a folder of the table. `folder` ends with a slash.
+    pub fn parts_below(&self, folder: &str) -> impl Iterator<Item = &PartEntry> {
+        self.parts().iter().filter(move |part| part.name.starts_with(folder))
+    }
+
+    /// Whether the file at this path is a part of a later version, which a commit may be about to list.
+    pub fn may_list_later(&self, path: &str) -> bool {
+        is_versioned(path) && version_of(path).is_some_and(|version| version > self.log.version)
     }
 
     /// The first of its parts that has rows.
