@@ -9,6 +9,7 @@ pub(crate) mod access;
 pub(crate) mod assets;
 pub(crate) mod cluster;
 pub(crate) mod data;
+mod forms;
 pub mod job;
 pub(crate) mod jobs;
 pub(crate) mod submit;
@@ -31,6 +32,8 @@ pub(crate) struct Visitor {
     pub(crate) prefix: String,
     /// Whether there is a session, so that the user can log out.
     pub(crate) session: bool,
+    /// Random text that the forms of this view of a page carry.
+    pub(crate) form_key: String,
 }
 
 impl Visitor {
@@ -41,6 +44,11 @@ impl Visitor {
     /// Whether the user may use `right` on an object that belongs to `owner`.
     pub(crate) fn may_for_owner(&self, right: &str, owner: &str) -> bool {
         self.may(&format!("{right}.any")) || (self.name == owner && self.may(right))
+    }
+
+    /// The tabs that the user has a right to.
+    pub(crate) fn tabs(&self) -> impl Iterator<Item = &'static Tab> {
+        TABS.iter().filter(|tab| tab.rights.iter().any(|right| self.may(right)))
     }
 }
 
@@ -56,14 +64,21 @@ pub(crate) struct Page {
     pub(crate) sections: Sections,
 }
 
-/// Entries of the navigation: path, name, and required right.
-const TABS: &[(&str, &str, &str)] = &[
-    ("/ui/", "Jobs", ""),
-    ("/ui/submit", "Submit", "jobs.submit"),
-    ("/ui/data", "Data", ""),
-    ("/ui/workers", "Workers", "cluster.read"),
-    ("/ui/cluster", "Cluster", "cluster.read"),
-    ("/ui/users", "Users", "users.read"),
+/// An entry of the navigation.
+pub(crate) struct Tab {
+    pub(crate) path: &'static str,
+    name: &'static str,
+    /// Any one of these rights allows the page.
+    rights: &'static [&'static str],
+}
+
+const TABS: &[Tab] = &[
+    Tab { path: "/ui/", name: "Jobs", rights: &["jobs.read", "jobs.read.any"] },
+    Tab { path: "/ui/submit", name: "Submit", rights: &["jobs.submit"] },
+    Tab { path: "/ui/data", name: "Data", rights: &["data.read", "data.read.any"] },
+    Tab { path: "/ui/workers", name: "Workers", rights: &["cluster.read"] },
+    Tab { path: "/ui/cluster", name: "Cluster", rights: &["cluster.read"] },
+    Tab { path: "/ui/users", name: "Users", rights: &["users.read"] },
 ];
 
 impl Page {
@@ -118,20 +133,21 @@ pub(crate) fn sections(sections: &Sections) -> Markup {
 fn navigation(tab: &str, visitor: &Visitor) -> Markup {
     html! {
         a.brand href="/ui/" { "Gristmill" }
-        @if !visitor.rights.is_empty() {
+        @if visitor.tabs().next().is_some() {
             nav aria-label="Pages" {
-                @for (path, name, right) in TABS {
-                    @if right.is_empty() || visitor.may(right) {
-                        @let current = (*path == tab).then_some("page");
-                        a href=(path) aria-current=[current] { (name) }
-                    }
+                @for entry in visitor.tabs() {
+                    @let current = (entry.path == tab).then_some("page");
+                    a href=(entry.path) aria-current=[current] { (entry.name) }
                 }
             }
         }
         @if visitor.session {
             div.account {
                 a href="/ui/password" { (visitor.name) }
-                form method="post" action="/ui/logout" { button.plain { "Log out" } }
+                form method="post" action="/ui/logout" {
+                    (visitor.form_key())
+                    button.plain { "Log out" }
+                }
             }
         }
     }
@@ -145,7 +161,7 @@ pub(crate) fn trouble(title: &str, message: &str, next_step: &str) -> Markup {
         @if !next_step.is_empty() {
             p { (next_step) }
         }
-        p { a href="/ui/" { "Go to the jobs" } }
+        p { a href="/ui/" { "Go to the start page" } }
     }
 }
 

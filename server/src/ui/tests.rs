@@ -17,7 +17,7 @@ fn hostile() -> String {
 fn visitor() -> Visitor {
     let rights = ["jobs.submit", "jobs.cancel.any", "data.write.any", "cluster.read", "workers.drain", "workers.scale"];
     let rights = rights.into_iter().chain(["users.read", "users.manage"]).map(String::from).collect();
-    Visitor { name: hostile(), rights, prefix: hostile(), session: true }
+    Visitor { name: hostile(), rights, prefix: hostile(), session: true, form_key: hostile() }
 }
 
 fn hostile_job() -> api::JobStatus {
@@ -61,6 +61,7 @@ fn names_from_users_are_escaped() {
     let line = api::LogLine { line: hostile(), worker: hostile(), task: hostile(), ..Default::default() };
     let user = api::User { name: hostile(), role: hostile(), prefix: hostile(), ..Default::default() };
     let role = api::Role { name: hostile(), ..Default::default() };
+    let refused = access::RefusedUser { name: HOSTILE, role: HOSTILE, reason: HOSTILE, would_inherit: true };
     let master = api::MasterStatus { address: hostile(), ..Default::default() };
     let form = submit::Form { flags: hostile(), inputs: hostile(), output: hostile(), ..Default::default() };
     let app = api::AppInfo { name: hostile(), ..Default::default() };
@@ -78,6 +79,7 @@ fn names_from_users_are_escaped() {
         ("tasks", job::attempts::tasks(&job, &trace, HOSTILE, trace.latest_ms(), &visitor)),
         ("segments", job::attempts::segments(&job, &trace, &visitor)),
         ("users", access::users(&[user], &[role], &visitor)),
+        ("add", vec![("add", access::add_user(&[], &visitor, Some(&refused)))]),
         ("password", access::new_password(HOSTILE, HOSTILE)),
         ("login", access::login(HOSTILE, HOSTILE, Some(HOSTILE))),
         ("submit", submit::sections(&form, &[app], &[pushed], &visitor, Some(HOSTILE))),

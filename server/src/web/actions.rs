@@ -13,10 +13,10 @@ use tokio::time::timeout;
 use tonic::{Code, Status};
 
 use super::session::{Call, Visit, Web};
-use super::{data, document, query, redirect, submit, users, workers};
+use super::{data, document, job_forms, query, redirect, submit, users, workers};
 use crate::api::http;
 use crate::net::listener::bounds;
-use crate::ui::{Page, Visitor, access, encoded};
+use crate::ui::{Page, Visitor, access};
 
 /// Reads the fields of a form.
 pub(super) async fn fields<T: DeserializeOwned + 'static>(request: Request) -> Result<T, Status> {
@@ -89,7 +89,7 @@ async fn password(visit: &Visit, form: Passwords) -> Result<Response, Status> {
     match visit.access().change_password(visit.call.request(request)).await {
         Ok(_) => Ok(redirect("/ui/")),
         Err(status) => {
-            let sections = access::password(&visit.visitor.name, visit.must_change, Some(status.message()));
+            let sections = access::password(&visit.visitor, visit.must_change, Some(status.message()));
             let mut response = document(&Page::fixed("Password", Page::NO_TAB, sections), &visit.visitor);
             *response.status_mut() = http::code(&status);
             Ok(response)
@@ -98,22 +98,12 @@ async fn password(visit: &Visit, form: Passwords) -> Result<Response, Status> {
 }
 
 pub(super) async fn post(visit: Visit, parts: &[&str], request: Request) -> Result<Response, Status> {
-    let call = visit.call.clone();
     match parts {
         ["logout"] => logout(&visit).await,
         ["password"] => password(&visit, fields(request).await?).await,
         ["submit"] => submit::submitted(&visit, fields(request).await?).await,
-        ["jobs", id, "cancel"] => {
-            let request = api::CancelJobRequest { job: id.to_string(), reason: String::new() };
-            visit.jobs().cancel(call.request(request)).await?;
-            Ok(redirect(&format!("/ui/jobs/{}", encoded(id))))
-        }
-        ["jobs", id, "retry"] => {
-            let request = api::RetryJobRequest { job: id.to_string(), key: submit::key() };
-            let response = visit.jobs().retry(call.request(request)).await?;
-            let job = response.into_inner().job;
-            Ok(redirect(&format!("/ui/jobs/{job}")))
-        }
+        ["jobs", id, "cancel"] => job_forms::cancel(&visit, id).await,
+        ["jobs", id, "retry"] => job_forms::retry(&visit, id, request).await,
         ["data", "remove"] => data::remove(&visit, fields(request).await?).await,
         ["workers" | "pools", ..] => workers::post(&visit, parts, request).await,
         ["users", parts @ ..] => users::post(&visit, parts, fields(request).await?).await,

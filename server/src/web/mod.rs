@@ -2,8 +2,8 @@
 //!
 //! Pages call the same services as API clients do, inside this process and through the same guard. `session` identifies
 //! the user by a cookie that is sent only to these pages. `pages` finds the page of an address, and `live` updates
-//! open ones. `actions` finds the handler of a form. The other files are named after their page. Files are uploaded and
-//! downloaded through the routes of `http`.
+//! open ones. `once` detects a repeated form, and `actions` finds the handler of a new one. The other files are
+//! named after their page. Files are uploaded and downloaded through the routes of `http`.
 //!
 //! A Content-Security-Policy blocks foreign scripts and content, and only pages of this origin may make changes.
 
@@ -12,11 +12,14 @@ mod cluster;
 mod data;
 mod download;
 mod job;
+mod job_forms;
 mod jobs;
 mod live;
 pub mod local;
 mod log;
+mod once;
 mod pages;
+mod password;
 mod preview;
 mod session;
 mod submit;
@@ -169,9 +172,9 @@ async fn serve_request(web: Web, path: &str, request: Request) -> Response {
 
     let mut response = result.unwrap_or_else(|status| failed(status, &visitor));
     if let Some(cookie) = cookie
-        && !response.headers().contains_key(SET_COOKIE)
+        && !matches!(parts[..], ["logout"])
     {
-        response.headers_mut().insert(SET_COOKIE, cookie);
+        response.headers_mut().append(SET_COOKIE, cookie);
     }
     response
 }
@@ -180,7 +183,7 @@ async fn dispatch(visit: Visit, parts: &[&str], request: Request) -> Result<Resp
     match *request.method() {
         Method::GET | Method::HEAD => pages::get(visit, parts, request).await,
         Method::PUT => upload::put(visit, parts, request).await,
-        Method::POST => actions::post(visit, parts, request).await,
+        Method::POST => once::post(visit, parts, request).await,
         _ => Err(Status::unimplemented("use GET for pages, and POST for their forms")),
     }
 }

@@ -15,7 +15,7 @@ use super::live::{Subject, event_stream};
 use super::log::Log;
 use super::session::Visit;
 use super::workers::Workers;
-use super::{as_file, data, document, download, forwarded, job, query, redirect, submit, users};
+use super::{as_file, data, document, download, forwarded, job, password, query, redirect, submit, users};
 use crate::ui::jobs::short_id;
 use crate::ui::submit::Form;
 use crate::ui::{Page, access, encoded};
@@ -50,13 +50,22 @@ pub(super) async fn get(visit: Visit, parts: &[&str], request: Request) -> Resul
 
     let visitor = visit.visitor.clone();
     let fixed = |title: &str, tab, sections| Ok(document(&Page::fixed(title, tab, sections), &visitor));
+    let first_tab = visitor.tabs().next().map(|tab| tab.path);
     match parts {
+        [] if first_tab != Some("/ui/") => match first_tab {
+            Some(path) => Ok(redirect(path)),
+            None => fixed("Welcome", Page::NO_TAB, access::no_pages(&visitor)),
+        },
+        ["submit"] if !visitor.may("jobs.submit") => {
+            Err(Status::permission_denied("submitting jobs needs the right jobs.submit"))
+        }
         ["submit"] => {
             let form = Form { inputs: all_below(&params.below), ..Form::default() };
             submit::form(&visit, &form, None).await
         }
-        ["password"] => fixed("Password", Page::NO_TAB, access::password(&visitor.name, visit.must_change, None)),
+        ["password"] => fixed("Password", Page::NO_TAB, access::password(&visitor, visit.must_change, None)),
         ["users"] => users::page(&visit).await,
+        ["users", name, "password"] => password::page(&visit, name, request.into_parts().0.headers).await,
         ["data"] => data::folder(&visit, &params.below).await,
         ["data", "view"] => data::file(&visit, &params.name).await,
         ["data", "file"] => {

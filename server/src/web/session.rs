@@ -28,6 +28,7 @@ use tonic::metadata::MetadataValue;
 use tonic::service::Routes;
 use tonic::{Code, Status};
 
+use super::once::ReceivedForms;
 use crate::api::http;
 use crate::dates::now_ms;
 use crate::net::wire::PeerIdentity;
@@ -55,6 +56,7 @@ struct Inner {
     cookie: String,
     login: bool,
     renewed: Mutex<VecDeque<Renewal>>,
+    received_forms: ReceivedForms,
     /// Limits uploads of app files to one at a time, because each is held in memory.
     pub(super) files: Semaphore,
 }
@@ -67,10 +69,46 @@ struct Renewal {
     tokens: api::TokenResponse,
 }
 
+/// A cookie that scripts cannot read, and that browsers send only with requests from this origin.
+pub(super) struct Cookie<'c> {
+    pub(super) name: &'c str,
+    pub(super) value: &'c str,
+    pub(super) path: &'c str,
+    pub(super) max_age_s: u64,
+}
+
+impl Cookie<'_> {
+    /// The value of a `Set-Cookie` header. If `secure` is set, browsers send the cookie only over TLS.
+    pub(super) fn header(&self, secure: bool) -> Option<HeaderValue> {
+        let Self { name, value, path, max_age_s } = self;
+        let secure = if secure { "; Secure" } else { "" };
+        let cookie = format!("{name}={value}; Path={path}; Max-Age={max_age_s}; HttpOnly; SameSite=Strict{secure}");
+        let mut cookie = HeaderValue::try_from(cookie).ok()?;
+        cookie.set_sensitive(true);
+        Some(cookie)
+    }
+}
+
+/// The value of a request's cookie; `None` if it is missing or empty.
+pub(super) fn read_cookie<'h>(headers: &'h HeaderMap, wanted: &str) -> Option<&'h str> {
+    let lines = headers.get_all(COOKIE).iter().filter_map(|header| header.to_str().ok());
+    let mut cookies = lines.flat_map(|line| line.split(';')).filter_map(|cookie| cookie.trim().split_once('='));
+    let (_, value) = cookies.find(|(name, value)| *name == wanted && !value.is_empty())?;
+    Some(value)
+}
+
 impl Web {
     pub(super) fn new(services: Routes, cluster: u64, login: bool) -> Self {
         let cookie = format!("gristmill-{cluster:016x}");
-        Self(Arc::new(Inner { services, cluster, cookie, login, renewed: Mutex::default(), files: Semaphore::new(1) }))
+        Self(Arc::new(Inner {
+            services,
+            cluster,
+            cookie,
+            login,
+            renewed: Mutex::default(),
+            received_forms: ReceivedForms::default(),
+            files: Semaphore::new(1),
+        }))
     }
 
     pub(super) fn services(&self) -> Routes {
@@ -82,28 +120,26 @@ impl Web {
         job_name(self.0.cluster, number)
     }
 
+    /// Name of the session's cookie.
+    pub(super) fn cookie_name(&self) -> &str {
+        &self.0.cookie
+    }
+
     /// Creates a cookie with these tokens. Without tokens, creates an expired cookie that removes the stored one.
     pub(super) fn cookie(&self, tokens: Option<&api::TokenResponse>, secure: bool) -> Option<HeaderValue> {
         let mut value = String::new();
-        let mut max_age = 0;
+        let mut max_age_s = 0;
         if let Some(tokens) = tokens {
             value = format!("{}~{}~{}", tokens.expires_ms, tokens.access_token, tokens.refresh_token);
-            max_age = tokens.session_expires_ms.saturating_sub(now_ms()) / 1000;
+            max_age_s = tokens.session_expires_ms.saturating_sub(now_ms()) / 1000;
         }
 
-        let secure = if secure { "; Secure" } else { "" };
-        let name = &self.0.cookie;
-        let cookie = format!("{name}={value}; Path=/ui; Max-Age={max_age}; HttpOnly; SameSite=Strict{secure}");
-        let mut cookie = HeaderValue::try_from(cookie).ok()?;
-        cookie.set_sensitive(true);
-        Some(cookie)
+        Cookie { name: self.cookie_name(), value: &value, path: "/ui", max_age_s }.header(secure)
     }
 
     /// Reads the expiry, the access token and the refresh token from a browser's cookie.
     pub(super) fn tokens_in_cookie(&self, headers: &HeaderMap) -> Option<(u64, String, String)> {
-        let lines = headers.get_all(COOKIE).iter().filter_map(|header| header.to_str().ok());
-        let mut cookies = lines.flat_map(|line| line.split(';')).filter_map(|cookie| cookie.trim().split_once('='));
-        let (_, value) = cookies.find(|(name, value)| *name == self.0.cookie && !value.is_empty())?;
+        let value = read_cookie(headers, self.cookie_name())?;
         let mut fields = value.splitn(3, '~');
         let expires_ms = fields.next()?.parse().ok()?;
         let access_token = fields.next()?.into();
@@ -192,7 +228,7 @@ impl Visit {
         let call = Call::of(request);
         let cookie_tokens = if web.0.login { web.tokens_in_cookie(request.headers()) } else { None };
         let is_foreign_host = !web.0.login && !http::has_trusted_host(request);
-        let visitor = Visitor::default();
+        let visitor = Visitor { form_key: format!("{:032x}", rand::random::<u128>()), ..Visitor::default() };
         let visit = Self { web: web.clone(), call, visitor, must_change: false, renewed: None };
         async move {
             if is_foreign_host {
@@ -229,8 +265,10 @@ impl Visit {
         let request = self.call.request(api::WhoAmIRequest {});
         let who = self.access().who_am_i(request).await?.into_inner();
         self.must_change = who.must_change;
-        self.visitor =
-            Visitor { name: who.user, rights: who.rights, prefix: who.prefix, session: !who.session.is_empty() };
+        self.visitor.name = who.user;
+        self.visitor.rights = who.rights;
+        self.visitor.prefix = who.prefix;
+        self.visitor.session = !who.session.is_empty();
         Ok(())
     }
 
@@ -242,6 +280,10 @@ impl Visit {
 
     pub(super) fn services(&self) -> Routes {
         self.web.services()
+    }
+
+    pub(super) fn received_forms(&self) -> &ReceivedForms {
+        &self.web.0.received_forms
     }
 
     pub(super) fn files(&self) -> &Semaphore {

@@ -80,6 +80,13 @@ fn cookie(head: &str) -> String {
     format!("Cookie: {value}\r\n")
 }
 
+/// A page without the keys of its forms, which differ each time.
+fn without_form_keys(html: &str) -> String {
+    let Some((_, rest)) = html.split_once("name=\"once\" value=\"") else { return html.into() };
+    let (key, _) = rest.split_once('"').unwrap();
+    html.replace(key, "")
+}
+
 #[test]
 fn forged_requests_from_other_origins_change_nothing() {
     let folder = Folder::new();
@@ -113,7 +120,7 @@ fn forged_requests_from_other_origins_change_nothing() {
 
     let page = |path: &str| asked(at, "GET", path, &session, "").2;
     until("the job to run", || page(&format!("/ui/jobs/{job}")).contains("1 running"));
-    let all = || ["/ui/users", "/ui/workers", "/ui/data?below=in%2F"].map(page);
+    let all = || ["/ui/users", "/ui/workers", "/ui/data?below=in%2F"].map(|path| without_form_keys(&page(path)));
     let before = all();
     for (verb, path, body) in CHANGES {
         for from in ELSEWHERE {
