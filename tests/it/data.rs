@@ -131,7 +131,7 @@ async fn incomplete_and_corrupt_uploads_are_refused() {
     assert!(pieces.message().await.unwrap().is_none());
     good(ask("data put data/cluster y"));
     let mut list = async |page_token| {
-        let request = api::ListDataRequest { pattern: String::new(), page_size: 1, page_token };
+        let request = api::ListDataRequest { pattern: String::new(), page_size: 1, page_token, one_level: false };
         let page = client.list(request).await.unwrap().into_inner();
         (page.files.into_iter().map(|file| file.name).collect::<Vec<_>>(), page.next_page_token)
     };

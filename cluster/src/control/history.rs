@@ -8,7 +8,7 @@ use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::failure::Cause;
 use gristmill_proto::internal::v1::incident::Kind as Incident;
 use gristmill_proto::v1::JobEvent;
-use gristmill_proto::v1::job_event::Kind;
+use gristmill_proto::v1::job_event::{self, Kind};
 
 use super::ids::{AttemptId, Stage, job_name};
 use super::job::{Job, JobState};
@@ -144,6 +144,7 @@ fn incident_events(cluster: u64, incident: &wire::Incident) -> impl Iterator<Ite
     let (kind, what) = match incident.kind() {
         Incident::Failed => (Kind::Failed, format!("{task} failed{}", uncounted_reason(incident.cause()))),
         Incident::Stopped => (Kind::Stopped, format!("{task} stopped: another attempt finished first")),
+        Incident::Interrupted => (Kind::Stopped, format!("{task} stopped: the job has ended")),
         Incident::Gone => (Kind::Gone, format!("{task} was abandoned")),
         Incident::Lost => (Kind::Lost, format!("the segments of {task} are lost")),
         Incident::Moved => (Kind::Moved, format!("the segments of {task} are in the store")),
@@ -163,8 +164,21 @@ fn incident_events(cluster: u64, incident: &wire::Incident) -> impl Iterator<Ite
         _ => None,
     };
     let detail = if kind == Kind::Pass { job_name(cluster, incident.pass) } else { incident.detail.clone() };
-    let event = JobEvent { time_ms: at_ms, kind: kind.into(), what, detail, ..shared };
+    let cause = public_cause(incident.cause()).into();
+    let event = JobEvent { time_ms: at_ms, kind: kind.into(), what, detail, cause, ..shared };
     assigned_event.into_iter().chain([event])
+}
+
+fn public_cause(cause: Cause) -> job_event::Cause {
+    match cause {
+        Cause::Unspecified => job_event::Cause::Unspecified,
+        Cause::App => job_event::Cause::App,
+        Cause::Record => job_event::Cause::Record,
+        Cause::Limit => job_event::Cause::Limit,
+        Cause::Worker => job_event::Cause::Worker,
+        Cause::Returned => job_event::Cause::Returned,
+        Cause::InputChanged => job_event::Cause::InputChanged,
+    }
 }
 
 /// Text that explains why a failure does not count towards the task's maximum attempts; empty if it does count.

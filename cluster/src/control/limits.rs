@@ -29,6 +29,8 @@ pub const FIGURES_LEVEL: u32 = 10;
 /// The lowest feature level at which a job can allow an empty result, and say what to do about deleted and unrecorded
 /// inputs of its table.
 pub const ACCIDENTS_LEVEL: u32 = 11;
+/// The lowest feature level at which a failed or cancelled job keeps the attempts that were running at its end.
+pub const INTERRUPTED_LEVEL: u32 = 11;
 /// How long a submission key is remembered, in milliseconds. During this time, a submission with the same key returns
 /// the existing job.
 pub const KEY_MS: u64 = 24 * 60 * 60 * 1000;
@@ -115,6 +117,9 @@ pub const FAILURES: usize = 64;
 pub const BAD_RECORDS: u64 = 100_000;
 /// Maximum number of incidents kept for a job. When it is exceeded, the oldest are dropped.
 pub const INCIDENTS: usize = 500;
+/// Maximum number of attempts that are recorded as interrupted by a job's end. It is below [`INCIDENTS`], so that they
+/// do not displace the failures that led to that end.
+pub const INTERRUPTED: usize = 256;
 /// Maximum length of an incident's text, in bytes.
 pub const INCIDENT_BYTES: usize = 256;
 /// Number of different workers on which a record must fail before it is treated as bad.

@@ -1472,7 +1472,7 @@ pub struct Command {
     pub account: bool,
     #[prost(
         oneof = "command::Action",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44"
     )]
     pub action: ::core::option::Option<command::Action>,
 }
@@ -1514,6 +1514,8 @@ pub mod command {
         RestartJob(super::RestartJob),
         #[prost(message, tag = "26")]
         ReadParts(super::ReadParts),
+        #[prost(message, tag = "27")]
+        NoteInterrupted(super::NoteInterrupted),
         #[prost(message, tag = "30")]
         AddUser(super::AddUser),
         #[prost(message, tag = "31")]
@@ -1628,6 +1630,18 @@ pub struct ReadParts {
     /// Number of parts that the reader has now.
     #[prost(uint32, tag = "2")]
     pub parts: u32,
+}
+/// What was running when a job failed or was cancelled, for its history. Needs feature level 11.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NoteInterrupted {
+    #[prost(uint64, tag = "1")]
+    pub job: u64,
+    /// One incident of KIND_INTERRUPTED for each attempt. At most 256.
+    #[prost(message, repeated, tag = "2")]
+    pub attempts: ::prost::alloc::vec::Vec<Incident>,
+    /// What the functions of a Dataset had done, in finished tasks and in running attempts. Replaces the job's figures.
+    #[prost(message, repeated, tag = "3")]
+    pub functions: ::prost::alloc::vec::Vec<super::super::v1::FunctionFigures>,
 }
 /// What makes a job a pass.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2167,6 +2181,8 @@ pub mod incident {
         Pass = 9,
         /// The job began again on another build.
         Restarted = 10,
+        /// An attempt was stopped because its job failed or was cancelled.
+        Interrupted = 11,
     }
     impl Kind {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -2186,6 +2202,7 @@ pub mod incident {
                 Self::WorkerLeaves => "KIND_WORKER_LEAVES",
                 Self::Pass => "KIND_PASS",
                 Self::Restarted => "KIND_RESTARTED",
+                Self::Interrupted => "KIND_INTERRUPTED",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2202,6 +2219,7 @@ pub mod incident {
                 "KIND_WORKER_LEAVES" => Some(Self::WorkerLeaves),
                 "KIND_PASS" => Some(Self::Pass),
                 "KIND_RESTARTED" => Some(Self::Restarted),
+                "KIND_INTERRUPTED" => Some(Self::Interrupted),
                 _ => None,
             }
         }

@@ -209,6 +209,10 @@ pub struct AddUserRequest {
     /// accept such tokens. A service account belongs to at most one user. Empty: none.
     #[prost(string, tag = "7")]
     pub service_account: ::prost::alloc::string::String,
+    /// The user gets the files that are already below the prefix, and the jobs and apps of an earlier user of this name.
+    /// Without it, the call fails with FAILED_PRECONDITION if there are any. Needs data.read.any and data.write.any.
+    #[prost(bool, tag = "8")]
+    pub inherit: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(skip_debug)]
@@ -2755,6 +2759,9 @@ pub struct Worker {
     /// Ids of the jobs whose tasks it runs.
     #[prost(string, repeated, tag = "13")]
     pub jobs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Name of the pool that its pod belongs to. Empty: none.
+    #[prost(string, tag = "14")]
+    pub pool: ::prost::alloc::string::String,
 }
 /// The load of a worker's container, or else of its machine, within the last seconds.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2983,8 +2990,8 @@ pub mod cluster_client {
                 .insert(GrpcMethod::new("gristmill.v1.Cluster", "Workers"));
             self.inner.unary(req, path, codec).await
         }
-        /// Drains a worker. It gives its running tasks back, gets no others, hands over the results that jobs still need, and
-        /// then exits.
+        /// Drains a worker. It gets no new tasks, finishes its running ones, hands over the results that jobs still need, and
+        /// then exits. Tasks that still run after an hour start again on other workers. The call does not wait for any of this.
         pub async fn drain(
             &mut self,
             request: impl tonic::IntoRequest<super::DrainRequest>,
@@ -3101,8 +3108,8 @@ pub mod cluster_server {
             &self,
             request: tonic::Request<super::WorkersRequest>,
         ) -> impl Future<Output = std::result::Result<tonic::Response<super::WorkersResponse>, tonic::Status>> + Send;
-        /// Drains a worker. It gives its running tasks back, gets no others, hands over the results that jobs still need, and
-        /// then exits.
+        /// Drains a worker. It gets no new tasks, finishes its running ones, hands over the results that jobs still need, and
+        /// then exits. Tasks that still run after an hour start again on other workers. The call does not wait for any of this.
         fn drain(
             &self,
             request: tonic::Request<super::DrainRequest>,
@@ -3797,6 +3804,10 @@ pub struct TaskCounts {
     /// Progress of all tasks together, in parts per million, as far as the leader knows.
     #[prost(uint32, tag = "6")]
     pub progress_ppm: u32,
+    /// Estimated time until all tasks of this stage are done, if they keep the slots that they have now. Time in which they
+    /// waited does not count into their speed. Absent: no task runs, or too little is known.
+    #[prost(uint32, optional, tag = "7")]
+    pub seconds_left: ::core::option::Option<u32>,
 }
 /// A job and its progress.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -3883,6 +3894,11 @@ pub struct JobStatus {
     /// counts, and running tasks add what they have done so far. At most 32. Empty below feature level 10.
     #[prost(message, repeated, tag = "27")]
     pub functions: ::prost::alloc::vec::Vec<FunctionFigures>,
+    /// Set if the caller may see the job, but not its user's data: a sentence that names the missing right. The status and
+    /// the job's events then have states, times, sizes, workers and the kinds of failures. They lack all text that the
+    /// user's code or data can have shaped, such as flags, names of files, messages, counters and keys.
+    #[prost(string, tag = "28")]
+    pub withheld: ::prost::alloc::string::String,
 }
 /// What a function of a Dataset has done, or where its interpreters have spent other time.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -4441,9 +4457,71 @@ pub struct JobEvent {
     /// For KIND_DONE of a reduce: milliseconds until the attempt had fetched all segments.
     #[prost(uint64, tag = "14")]
     pub fetched_after_ms: u64,
+    /// For KIND_FAILED: the kind of the failure.
+    #[prost(enumeration = "job_event::Cause", tag = "15")]
+    pub cause: i32,
 }
 /// Nested message and enum types in `JobEvent`.
 pub mod job_event {
+    /// Why an attempt failed. More causes may be added.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Cause {
+        /// The event is not a failure, or an earlier release has recorded it.
+        Unspecified = 0,
+        /// The job's code or its input.
+        App = 1,
+        /// A record that cannot be mapped.
+        Record = 2,
+        /// The job's code took too much memory or time.
+        Limit = 3,
+        /// The worker's disk, the store or the network.
+        Worker = 4,
+        /// The worker gave the attempt back.
+        Returned = 5,
+        /// An input was changed or removed after the job was planned.
+        InputChanged = 6,
+    }
+    impl Cause {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "CAUSE_UNSPECIFIED",
+                Self::App => "CAUSE_APP",
+                Self::Record => "CAUSE_RECORD",
+                Self::Limit => "CAUSE_LIMIT",
+                Self::Worker => "CAUSE_WORKER",
+                Self::Returned => "CAUSE_RETURNED",
+                Self::InputChanged => "CAUSE_INPUT_CHANGED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "CAUSE_UNSPECIFIED" => Some(Self::Unspecified),
+                "CAUSE_APP" => Some(Self::App),
+                "CAUSE_RECORD" => Some(Self::Record),
+                "CAUSE_LIMIT" => Some(Self::Limit),
+                "CAUSE_WORKER" => Some(Self::Worker),
+                "CAUSE_RETURNED" => Some(Self::Returned),
+                "CAUSE_INPUT_CHANGED" => Some(Self::InputChanged),
+                _ => None,
+            }
+        }
+    }
     /// Kind of an event, for programs. More kinds may be added.
     #[derive(
         Clone,
@@ -4467,7 +4545,7 @@ pub mod job_event {
         Done = 4,
         /// An attempt failed. `detail` has the reason.
         Failed = 5,
-        /// An attempt was stopped because another attempt of its task succeeded first.
+        /// An attempt was stopped because another attempt of its task succeeded first, or because its job ended.
         Stopped = 6,
         /// An attempt ended for an external reason, such as the loss of its worker.
         Gone = 7,
@@ -4747,7 +4825,8 @@ pub mod jobs_client {
             req.extensions_mut().insert(GrpcMethod::new("gristmill.v1.Jobs", "Cancel"));
             self.inner.unary(req, path, codec).await
         }
-        /// Submits the spec of a failed or cancelled job again, as a new job.
+        /// Submits the spec of a failed or cancelled job again, as a new job of the caller. Another user's job also needs the
+        /// right `data.read.any`.
         pub async fn retry(
             &mut self,
             request: impl tonic::IntoRequest<super::RetryJobRequest>,
@@ -4809,7 +4888,8 @@ pub mod jobs_client {
             self.inner.unary(req, path, codec).await
         }
         /// Returns the log lines of the job's tasks, oldest first. Logs of more than 64 MiB are sorted by task instead. Up to
-        /// 256 KiB of each attempt are kept, and the reason if it failed. They outlive the workers.
+        /// 256 KiB of each attempt are kept, and the reason if it failed. They outlive the workers. The logs of another user's
+        /// job need the right `data.read.any`.
         pub async fn logs(
             &mut self,
             request: impl tonic::IntoRequest<super::LogsRequest>,
@@ -4908,7 +4988,8 @@ pub mod jobs_server {
             &self,
             request: tonic::Request<super::CancelJobRequest>,
         ) -> impl Future<Output = std::result::Result<tonic::Response<super::JobStatus>, tonic::Status>> + Send;
-        /// Submits the spec of a failed or cancelled job again, as a new job.
+        /// Submits the spec of a failed or cancelled job again, as a new job of the caller. Another user's job also needs the
+        /// right `data.read.any`.
         fn retry(
             &self,
             request: tonic::Request<super::RetryJobRequest>,
@@ -4937,7 +5018,8 @@ pub mod jobs_server {
             + std::marker::Send
             + 'static;
         /// Returns the log lines of the job's tasks, oldest first. Logs of more than 64 MiB are sorted by task instead. Up to
-        /// 256 KiB of each attempt are kept, and the reason if it failed. They outlive the workers.
+        /// 256 KiB of each attempt are kept, and the reason if it failed. They outlive the workers. The logs of another user's
+        /// job need the right `data.read.any`.
         fn logs(
             &self,
             request: tonic::Request<super::LogsRequest>,
@@ -5514,8 +5596,9 @@ pub mod jobs_server {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListDataRequest {
-    /// A glob if it contains one of "*?\[{", else the name of a file or folder. '*' matches within one part of a name, "\*\*"
-    /// across parts. Empty: all files, or the caller's own files if the caller lacks the right `data.read.any`.
+    /// The name of a file or folder. If nothing has that name and it contains one of "*?\[{", it is a glob: '*' matches
+    /// within one part of a name, "\*\*" across parts. Empty: all files, or the caller's own files if the caller lacks the
+    /// right `data.read.any`.
     #[prost(string, tag = "1")]
     pub pattern: ::prost::alloc::string::String,
     /// 1 to 10,000. 0: 1,000.
@@ -5523,6 +5606,10 @@ pub struct ListDataRequest {
     pub page_size: u32,
     #[prost(string, tag = "3")]
     pub page_token: ::prost::alloc::string::String,
+    /// List only the files and folders directly in the folder `pattern`, which is then never a glob. A page has at most
+    /// 1,000 entries. Without the right `data.read.any`, the root has the caller's own folder and "shared/".
+    #[prost(bool, tag = "4")]
+    pub one_level: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListDataResponse {
@@ -5535,6 +5622,30 @@ pub struct ListDataResponse {
     /// Keys in the bucket that are not valid names, such as "a//b". They cannot be read or removed. At most 100.
     #[prost(string, repeated, tag = "3")]
     pub left_out: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// With `one_level`: the folders of this page.
+    #[prost(message, repeated, tag = "4")]
+    pub folders: ::prost::alloc::vec::Vec<FolderInfo>,
+    /// With `one_level`: the innermost folder with a `_SUCCESS` that is the listed folder or contains it. Empty: none.
+    #[prost(string, tag = "5")]
+    pub output: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FolderInfo {
+    /// Ends with '/'.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Number of the files below it, at any depth.
+    #[prost(uint64, tag = "2")]
+    pub files: u64,
+    /// Their size.
+    #[prost(uint64, tag = "3")]
+    pub bytes: u64,
+    /// When the newest of them was written, as in `FileInfo`.
+    #[prost(uint64, tag = "4")]
+    pub modified_ms: u64,
+    /// The folder has further files, which these figures leave out.
+    #[prost(bool, tag = "5")]
+    pub has_more: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FileInfo {
@@ -5626,6 +5737,9 @@ pub mod data_client {
     /// A name is a relative path of at most 1,024 bytes. Its parts are separated by '/', and have 1 to 255 bytes each. None
     /// of them is "." or "..". Control characters and backslashes are rejected, and so are names that begin with
     /// ".gristmill".
+    ///
+    /// The output of a job lists its parts in its file `_SUCCESS`. `Put` and `Remove` keep that list true, or fail with
+    /// FAILED_PRECONDITION.
     #[derive(Debug, Clone)]
     pub struct DataClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -5706,7 +5820,7 @@ pub mod data_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Lists files that a name or a glob selects, in the order of their names.
+        /// Lists files that a name or a glob selects, or one level of a folder, in the order of their names.
         pub async fn list(
             &mut self,
             request: impl tonic::IntoRequest<super::ListDataRequest>,
@@ -5747,7 +5861,8 @@ pub mod data_client {
             req.extensions_mut().insert(GrpcMethod::new("gristmill.v1.Data", "Put"));
             self.inner.client_streaming(req, path, codec).await
         }
-        /// Returns the content of a file.
+        /// Returns the content of a file. A name that ends with '/' is the output of a job: the answer then has all parts that
+        /// it lists, as that of `Jobs.Result` does.
         pub async fn get(
             &mut self,
             request: impl tonic::IntoRequest<super::GetDataRequest>,
@@ -5769,7 +5884,8 @@ pub mod data_client {
             req.extensions_mut().insert(GrpcMethod::new("gristmill.v1.Data", "Get"));
             self.inner.server_streaming(req, path, codec).await
         }
-        /// Removes a file or, with `recursive`, all files below a folder.
+        /// Removes a file or, with `recursive`, all files below a folder. A job drops a partition of a table, and the call
+        /// waits for it.
         pub async fn remove(
             &mut self,
             request: impl tonic::IntoRequest<super::RemoveDataRequest>,
@@ -5807,7 +5923,7 @@ pub mod data_server {
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with DataServer.
     pub trait Data: std::marker::Send + std::marker::Sync + 'static {
-        /// Lists files that a name or a glob selects, in the order of their names.
+        /// Lists files that a name or a glob selects, or one level of a folder, in the order of their names.
         fn list(
             &self,
             request: tonic::Request<super::ListDataRequest>,
@@ -5826,12 +5942,14 @@ pub mod data_server {
             >
             + std::marker::Send
             + 'static;
-        /// Returns the content of a file.
+        /// Returns the content of a file. A name that ends with '/' is the output of a job: the answer then has all parts that
+        /// it lists, as that of `Jobs.Result` does.
         fn get(
             &self,
             request: tonic::Request<super::GetDataRequest>,
         ) -> impl Future<Output = std::result::Result<tonic::Response<Self::GetStream>, tonic::Status>> + Send;
-        /// Removes a file or, with `recursive`, all files below a folder.
+        /// Removes a file or, with `recursive`, all files below a folder. A job drops a partition of a table, and the call
+        /// waits for it.
         fn remove(
             &self,
             request: tonic::Request<super::RemoveDataRequest>,
@@ -5845,6 +5963,9 @@ pub mod data_server {
     /// A name is a relative path of at most 1,024 bytes. Its parts are separated by '/', and have 1 to 255 bytes each. None
     /// of them is "." or "..". Control characters and backslashes are rejected, and so are names that begin with
     /// ".gristmill".
+    ///
+    /// The output of a job lists its parts in its file `_SUCCESS`. `Put` and `Remove` keep that list true, or fail with
+    /// FAILED_PRECONDITION.
     #[derive(Debug)]
     pub struct DataServer<T> {
         inner: Arc<T>,

@@ -36,7 +36,8 @@ pub(super) async fn folder(visit: &Visit, below: &str) -> Result<Response, Statu
     let mut files = Vec::new();
     let mut page_token = String::new();
     loop {
-        let request = api::ListDataRequest { pattern: all_below(below), page_size: MAX_FILES, page_token };
+        let request =
+            api::ListDataRequest { pattern: all_below(below), page_size: MAX_FILES, page_token, one_level: false };
         let request = visit.call.request(request);
         let page = visit.data().list(request).await?.into_inner();
         files.extend(page.files);

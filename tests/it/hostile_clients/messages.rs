@@ -101,7 +101,8 @@ fn calls() -> Vec<(&'static str, Vec<u8>)> {
         ("gristmill.v1.Apps/Remove", v1::RemoveAppRequest { name: name(), ..Default::default() }.encode_to_vec()),
         (
             "gristmill.v1.Data/List",
-            v1::ListDataRequest { pattern: "in/*".into(), page_size: 9, page_token: "in/a".into() }.encode_to_vec(),
+            v1::ListDataRequest { pattern: "in/*".into(), page_size: 9, page_token: "in/a".into(), one_level: false }
+                .encode_to_vec(),
         ),
         ("gristmill.v1.Data/Put", v1::PutRequest { part: Some(begin) }.encode_to_vec()),
         ("gristmill.v1.Data/Get", get.encode_to_vec()),

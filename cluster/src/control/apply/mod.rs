@@ -6,13 +6,15 @@
 //! other masters, so `apply` returns [`Halt`], and the node must exit.
 //!
 //! Each submodule handles one group of commands: `submit` (new jobs), `passes` (passes of jobs with steps), `restart`
-//! (moving a job to another build), `stream` (a stream's read position), `end` (ending jobs), `workers`, `tasks`,
-//! `access` (users), `sessions`, `pools` (worker pools) and `audit` (the audit log). `restored` handles no command: it
-//! turns a backup's state into the initial state of a new cluster, before there is a log.
+//! (moving a job to another build), `stream` (a stream's read position), `end` (ending jobs), `interrupted` (the
+//! attempts that a job's end has stopped), `workers`, `tasks`, `access` (users), `sessions`, `pools` (worker pools) and
+//! `audit` (the audit log). `restored` handles no command: it turns a backup's state into the initial state of a new
+//! cluster, before there is a log.
 
 mod access;
 mod audit;
 mod end;
+mod interrupted;
 mod passes;
 mod pools;
 mod restart;
@@ -162,6 +164,7 @@ impl State {
             Action::CancelJob(cancel) => self.jobs.cancel(cx, cancel),
             Action::JobPublished(published) => self.jobs.published(cx, published.job),
             Action::FailJob(fail) => self.jobs.fail(cx, fail),
+            Action::NoteInterrupted(note) => self.jobs.note_interrupted(cx, &note),
             Action::ArchiveJob(archive) => self.jobs.archive_job(cx, &archive),
             Action::RegisterWorker(info) => self.workers.register(cx, &mut self.jobs, info),
             Action::RemoveWorker(remove) => Ok(self.workers.remove_worker(cx, &mut self.jobs, remove)),
@@ -210,6 +213,7 @@ pub(crate) fn level(action: &Action) -> u32 {
         Action::StartPass(_) => limits::STEPS_LEVEL,
         Action::RestartJob(_) => limits::RESTART_LEVEL,
         Action::ReadParts(_) => limits::STREAMS_LEVEL,
+        Action::NoteInterrupted(_) => limits::INTERRUPTED_LEVEL,
         Action::SubmitJob(wire::SubmitJob { spec: Some(spec), .. }) => super::spec::level(spec),
         _ => 1,
     }

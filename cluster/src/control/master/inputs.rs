@@ -17,6 +17,12 @@ use crate::control::state::State;
 impl Master {
     pub(super) fn applied(&mut self, state: State, changes: &[Change]) {
         self.state = state;
+        for change in changes {
+            if let Change::Job(job) = change {
+                self.save_interrupted(*job);
+            }
+        }
+
         let mut jobs = BTreeSet::new();
         let mut jobs_with_changed_maps = BTreeSet::new();
         for change in changes {

@@ -33,6 +33,7 @@ enum Operation {
     Judge,
     Publish,
     ProposePublished,
+    ProposeInterrupted,
     Retire,
     ProposeArchive,
     ProposeFailure,
@@ -82,6 +83,8 @@ pub(super) struct Lifecycle {
     /// For a retry of a job with steps: the progress of the failed job, from which the retry resumes.
     pub(super) resumed: Option<Progress>,
     published: bool,
+    /// What was running when the job failed or was cancelled.
+    pub(super) interrupted: Option<wire::NoteInterrupted>,
     /// Digest of the stored history.
     history: Option<Digest>,
 }
@@ -90,6 +93,11 @@ impl Lifecycle {
     /// Why the job is waiting; `None` unless an operation is being retried.
     pub(super) fn waits_for(&self) -> Option<String> {
         self.error.as_ref().map(|(_, why)| format!("retrying: {why}"))
+    }
+
+    /// What was running at the job's end, unless the state has recorded it.
+    pub(super) fn unrecorded(&self, job: &Job) -> Option<&wire::NoteInterrupted> {
+        self.interrupted.as_ref().filter(|note| !job.has_recorded(note))
     }
 
     /// The operation that the job needs now.
@@ -111,6 +119,7 @@ impl Lifecycle {
             JobState::Queued => Some(Operation::Plan),
             JobState::Committing if self.published => Some(Operation::ProposePublished),
             JobState::Committing => Some(Operation::Publish),
+            _ if self.unrecorded(job).is_some() => Some(Operation::ProposeInterrupted),
             _ if job.has_ended() && self.history.is_some() => Some(Operation::ProposeArchive),
             _ if job.has_ended() => Some(Operation::Retire),
             _ if job.has_too_many_bad_records() => Some(Operation::Judge),
@@ -177,6 +186,7 @@ impl Lifecycle {
                 })
             }),
             Operation::ProposePublished => Some(Action::JobPublished(wire::JobPublished { job })),
+            Operation::ProposeInterrupted => self.interrupted.clone().map(Action::NoteInterrupted),
             Operation::ProposeArchive => self.history.map(|history| {
                 Action::ArchiveJob(wire::ArchiveJob { job, history: bytes::Bytes::copy_from_slice(&history) })
             }),
@@ -257,6 +267,7 @@ impl Operations<'_> {
             Operation::Retire => self.outbox.add(Effect::Retire(job)),
             Operation::ProposePlan
             | Operation::ProposePublished
+            | Operation::ProposeInterrupted
             | Operation::ProposeArchive
             | Operation::ProposeFailure => {
                 if let Some(action) = lifecycle.command(id, operation) {

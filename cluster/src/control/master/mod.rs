@@ -12,8 +12,8 @@
 //! that it needs: `sync` (state changes), `poll` (open polls and their answers), `reports` (the content of polls),
 //! `assign` (task assignment), `attempts` (ending attempts), `leave` (departing workers), `deaths` (tasks that kill
 //! workers), `timeouts` (jobs that wait too long) and `notices` (why jobs wait). `helpers` forwards requests for help
-//! with slow attempts. [`Master`] builds the handlers (`handlers`), passes each input to them (`inputs`), and answers
-//! read-only `queries`.
+//! with slow attempts, and `interrupted` saves the attempts that a job's end stops. [`Master`] builds the handlers
+//! (`handlers`), passes each input to them (`inputs`), and answers read-only `queries`.
 
 mod assign;
 mod attempts;
@@ -23,6 +23,7 @@ mod fleet;
 mod handlers;
 mod helpers;
 mod inputs;
+mod interrupted;
 mod leave;
 mod lifecycle;
 mod missing_segments;

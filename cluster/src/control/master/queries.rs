@@ -64,7 +64,7 @@ impl Master {
 
     /// The status of a job, including its running tasks and the reasons why it waits.
     pub fn status(&self, id: u64) -> Option<JobStatus> {
-        let job = self.state.job(id)?;
+        let job = &self.job(id)?;
         let pass = self.state.pass_of(job).and_then(|pass| self.status(pass.id));
         let mut status = job.status_during(self.state.cluster(), pass);
         if job.passes.is_none() {

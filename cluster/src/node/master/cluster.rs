@@ -135,6 +135,7 @@ impl<E: MasterEnv> Cluster<'_, E> {
                 tasks_done: view.map_or(0, |view| view.done),
                 tasks_failed: view.map_or(0, |view| view.failed),
                 load,
+                pool: String::new(),
                 jobs: own_jobs.map(|job| job_name(cluster, *job)).collect(),
             }
         };

@@ -45,11 +45,12 @@ impl<E: MasterEnv> History<'_, E> {
         // finished.
         let leading = self.driver.leading().as_ref().map(|leading| {
             let master = &leading.master;
-            (master.state().clone(), master.assignment_events(number, from_ms))
+            (master.job(number), master.assignment_events(number, from_ms))
         });
-        let (state, running) = leading.unwrap_or_else(|| (self.consensus.state(), Vec::new()));
+        let state = self.consensus.state();
+        let (record, running) = leading.unwrap_or_else(|| (state.job(number).cloned(), Vec::new()));
 
-        let Some(record) = state.job(number).cloned() else {
+        let Some(record) = record else {
             let archived = self.jobs.archived_history(job, number).await?;
             let owner = archived.status.unwrap_or_default().principal;
             if !sees(who, &owner) {

@@ -225,16 +225,28 @@ impl Data {
                 if files.len() == page_size {
                     let more = page.more || last.as_ref() != Some(name);
                     let next_page_token = if more { name.to_string() } else { String::new() };
-                    return Ok(api::ListDataResponse { files, next_page_token, left_out });
+                    return Ok(api::ListDataResponse { files, next_page_token, left_out, ..Default::default() });
                 }
             }
 
             match last {
                 Some(last) if page.more && scanned < MAX_SCANNED => after = Some(last),
                 Some(last) if page.more => {
-                    return Ok(api::ListDataResponse { files, next_page_token: last.to_string(), left_out });
+                    return Ok(api::ListDataResponse {
+                        files,
+                        next_page_token: last.to_string(),
+                        left_out,
+                        ..Default::default()
+                    });
                 }
-                _ => return Ok(api::ListDataResponse { files, next_page_token: String::new(), left_out }),
+                _ => {
+                    return Ok(api::ListDataResponse {
+                        files,
+                        next_page_token: String::new(),
+                        left_out,
+                        ..Default::default()
+                    });
+                }
             }
         }
     }

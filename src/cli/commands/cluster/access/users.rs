@@ -256,6 +256,7 @@ fn add(program: &str, name: String, matches: &ArgMatches) -> Result<(), Failure>
         quota: if has_quota_flag(matches) { Some(quota(matches, api::Quota::default())) } else { None },
         prefix: text(matches, "prefix"),
         service_account: text(matches, "service-account"),
+        inherit: false,
     };
 
     let reply = done(users(matches)?.add(request(user)))?;
