@@ -11,6 +11,7 @@ mod membership;
 mod process;
 pub mod restore;
 
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::io;
 use std::net::IpAddr;
@@ -25,6 +26,7 @@ use gristmill_cluster::node::env::{Apps, Note};
 use gristmill_cluster::node::master::Accounts;
 use gristmill_cluster::node::worker::{self, CODE, Worker};
 use gristmill_cluster::store;
+use gristmill_engine::registry::Entry;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tonic::service::Routes;
@@ -256,6 +258,7 @@ impl Node {
         Box::pin(async move {
             let (process, listener) = Process::open(common, network, master.is_some(), notes).await?;
             let access = master.as_ref().map(|(part, _)| part.access.clone());
+            let entries = master.as_ref().map(|(_, apps)| apps.entries().clone()).unwrap_or_default();
             let mut routes = Routes::default();
             let mut started_master = None;
             if let Some((part, apps)) = master {
@@ -274,7 +277,7 @@ impl Node {
                 routes = routes.add_service(SegmentService(worker.clone()).service());
             }
 
-            let routes = with_middleware(&process, started_master.as_ref(), access, routes);
+            let routes = with_middleware(&process, started_master.as_ref(), access, entries, routes);
             let (end, mut ended) = watch::channel(false);
             let serving = tokio::spawn(listener.serve(routes, async move {
                 let _ = ended.wait_for(|over| *over).await;
@@ -470,7 +473,14 @@ fn start_worker(process: &Process, part: WorkerPart, apps: Apps) -> Result<Worke
 }
 
 /// Wraps the services in the guard, and adds health checks, metrics, JSON routes and web pages.
-fn with_middleware(process: &Process, master: Option<&Master>, access: Option<Access>, routes: Routes) -> Routes {
+#[cfg_attr(not(feature = "ui"), allow(unused_variables, clippy::needless_pass_by_value, reason = "for pages"))]
+fn with_middleware(
+    process: &Process,
+    master: Option<&Master>,
+    access: Option<Access>,
+    apps: BTreeMap<String, Entry>,
+    routes: Routes,
+) -> Routes {
     let Process { channels, metrics, page, readiness, .. } = process;
     let node = master.map(|master| &master.node);
     let login = access.as_ref().is_none_or(|access| access.login);
@@ -489,7 +499,7 @@ fn with_middleware(process: &Process, master: Option<&Master>, access: Option<Ac
     #[cfg(feature = "ui")]
     let routes = {
         let cluster = node.map(|node| node.log().identity().cluster);
-        super::web::add_routes(routes, cluster, login)
+        super::web::add_routes(routes, cluster, login, apps)
     };
     health::with_probes(routes, readiness.clone())
 }

@@ -6,6 +6,7 @@
 //! and `assets/live.js` inserts only whole sections that this module rendered.
 
 pub(crate) mod access;
+pub(crate) mod advice;
 pub(crate) mod assets;
 pub(crate) mod cluster;
 pub(crate) mod data;

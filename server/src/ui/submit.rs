@@ -1,31 +1,97 @@
-//! The form for new jobs.
+//! The form for new jobs. `assets/submit.js` fills in its lists of files.
 
+use std::fmt;
+
+use gristmill_cluster::control::limits;
+use gristmill_engine::task::plan::MAX_TASKS;
 use gristmill_proto::v1 as api;
 use maud::{Markup, html};
 
 use super::{Sections, Visitor};
 
-/// The fields of the form.
+/// The fields of the form, as the user has filled them in.
 #[derive(Clone, Debug, Default, serde::Deserialize)]
 #[serde(default)]
 pub(crate) struct Form {
+    /// Random for each load of the page.
     pub(crate) key: String,
     /// Name of an app that the workers have, or NAME@VERSION of a pushed app.
     pub(crate) app: String,
+    pub(crate) mapper: String,
+    pub(crate) reducer: String,
     pub(crate) flags: String,
     /// Names or globs, one per line.
     pub(crate) inputs: String,
     pub(crate) output: String,
-    pub(crate) reducers: String,
-    pub(crate) compress: String,
     pub(crate) overwrite: Option<String>,
-    /// The app's files that were already uploaded to the cluster, as the JSON that `PUT /ui/app-files` returns.
+    pub(crate) maps: String,
+    pub(crate) reducers: String,
+    pub(crate) format: String,
+    pub(crate) encoding: String,
+    pub(crate) bad_records: String,
+    pub(crate) compress: String,
+    pub(crate) allow_empty: Option<String>,
+    /// From the script: the app's files, as a JSON list of the answers of `PUT /ui/app-files`.
     pub(crate) files: String,
+    /// From the script: the uploaded inputs, as a JSON list of their names in the store.
+    pub(crate) uploads: String,
+}
+
+/// A control of the form. It is displayed as messages name it: by its label, in quotes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Field {
+    App,
+    Files,
+    Mapper,
+    Reducer,
+    Flags,
+    Inputs,
+    Uploads,
+    Output,
+    Overwrite,
+    Maps,
+    Parts,
+    Format,
+    Encoding,
+    BadRecords,
+    Compress,
+    AllowEmpty,
+}
+
+impl Field {
+    fn label(self) -> &'static str {
+        match self {
+            Self::App => "App",
+            Self::Files => "Files of the app",
+            Self::Mapper => "Mapper",
+            Self::Reducer => "Reducer",
+            Self::Flags => "Flags",
+            Self::Inputs => "Inputs",
+            Self::Uploads => "Upload inputs",
+            Self::Output => "Output",
+            Self::Overwrite => "Replace an existing output",
+            Self::Maps => "Map tasks",
+            Self::Parts => "Parts of the output",
+            Self::Format => "Input format",
+            Self::Encoding => "Encoding",
+            Self::BadRecords => "Bad records to skip",
+            Self::Compress => "Compress",
+            Self::AllowEmpty => "Allow an empty result",
+        }
+    }
+}
+
+impl fmt::Display for Field {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "\u{201c}{}\u{201d}", self.label())
+    }
 }
 
 /// Apps that run the user's own files, with a description.
 const CODE_APPS: [(&str, &str); 3] =
     [("python", "Python functions"), ("streaming", "scripts, as Hadoop Streaming"), ("wasm", "WebAssembly")];
+/// The form offers scripts for mrjob only as pushed apps, because their steps are found by running them.
+const MRJOB: &str = "mrjob";
 
 /// Renders the form. `error` comes from the previous submission of the form, if any.
 pub(crate) fn sections(
@@ -35,67 +101,20 @@ pub(crate) fn sections(
     visitor: &Visitor,
     error: Option<&str>,
 ) -> Sections {
-    // Each job gets its own upload folder, so that an upload never changes another job's inputs.
+    // Each load of the page gets its own upload folder, so that an upload never changes another job's inputs.
     let short_key = form.key.get(..8).unwrap_or("new");
-    let uploads = format!("{}uploads/{short_key}/", visitor.prefix);
+    let uploads = format!("{}uploads/{short_key}", visitor.prefix);
     let fields = html! {
         h1 { "Submit a job" }
-        @if let Some(error) = error {
-            p.trouble role="alert" { (error) }
-        }
         form #submit.fields method="post" action="/ui/submit" data-below=(uploads) {
             input type="hidden" name="key" value=(form.key);
-            input type="hidden" name="files" value=(form.files);
-            (app_select(form, apps, pushed))
-            label {
-                "Files of the app"
-                input type="file" data-part="app" multiple;
-                small {
-                    "Only for your own code: scripts, a Python file, or a .wasm component. The first one is the app."
-                }
+            fieldset {
+                (app_select(form, apps, pushed))
+                (app_fields(form))
+                (input_and_output(form))
+                (more_options(form))
             }
-            label {
-                "Flags"
-                input type="text" name="flags" value=(form.flags) placeholder="--k 10" spellcheck="false";
-            }
-            label {
-                "Inputs"
-                textarea name="inputs" rows="3" placeholder="books/" spellcheck="false" { (form.inputs) }
-                small { "Files, folders/ or globs in the store, one per line." }
-            }
-            label {
-                "Upload inputs"
-                input type="file" data-part="input" multiple;
-            }
-            label {
-                "Output"
-                input type="text" name="output" value=(form.output) required spellcheck="false";
-            }
-            details {
-                summary { "More options" }
-                label {
-                    "Parts of the output"
-                    input type="number" name="reducers" min="1" max="10000" value=(form.reducers);
-                }
-                label {
-                    "Compress"
-                    select name="compress" {
-                        @for codec in ["", "gzip", "zstd"] {
-                            option value=(codec) selected[codec == form.compress] {
-                                @if codec.is_empty() {
-                                    "none"
-                                } @else {
-                                    (codec)
-                                }
-                            }
-                        }
-                    }
-                }
-                label.check {
-                    input type="checkbox" name="overwrite" checked[form.overwrite.is_some()];
-                    " Replace an existing output"
-                }
-            }
+            p.trouble role="alert" { (error.unwrap_or_default()) }
             button.primary { "Submit" }
             output aria-live="polite" {}
         }
@@ -105,12 +124,13 @@ pub(crate) fn sections(
 
 fn app_select(form: &Form, apps: &[api::AppInfo], pushed: &[api::PushedApp]) -> Markup {
     let code_kind = |name: &str| CODE_APPS.iter().find(|(code, _)| *code == name);
+    let is_built_in = |app: &&api::AppInfo| code_kind(&app.name).is_none() && app.name != MRJOB;
     html! {
         label {
-            "App"
+            (Field::App.label())
             select name="app" {
                 optgroup label="Built in" {
-                    @for app in apps.iter().filter(|app| code_kind(&app.name).is_none()) {
+                    @for app in apps.iter().filter(is_built_in) {
                         option value=(app.name) selected[app.name == form.app] { (app.name) }
                     }
                 }
@@ -127,6 +147,110 @@ fn app_select(form: &Form, apps: &[api::AppInfo], pushed: &[api::PushedApp]) -> 
                         }
                     }
                 }
+            }
+        }
+    }
+}
+
+fn app_fields(form: &Form) -> Markup {
+    html! {
+        label {
+            (Field::Files.label())
+            input type="file" data-part="app" multiple;
+            small { "Only for your own code: scripts, Python files, or a .wasm component. The first .py file is the job." }
+        }
+        ul.chosen data-list="app" aria-label=(Field::Files.label()) {}
+        div.pair.scripts {
+            label {
+                (Field::Mapper.label())
+                input type="text" name="mapper" value=(form.mapper) placeholder="required" spellcheck="false";
+                small { "A script's name, such as map.py, or a command." }
+            }
+            label {
+                (Field::Reducer.label())
+                input type="text" name="reducer" value=(form.reducer) placeholder="none" spellcheck="false";
+                small { "Without one, the mapper's lines are sorted." }
+            }
+        }
+        label {
+            (Field::Flags.label())
+            input type="text" name="flags" value=(form.flags) placeholder="--k 10" spellcheck="false";
+            small { "The app's own flags and values, as on the command line." }
+        }
+    }
+}
+
+fn input_and_output(form: &Form) -> Markup {
+    html! {
+        label {
+            (Field::Inputs.label())
+            textarea name="inputs" rows="3" placeholder="books/" spellcheck="false" { (form.inputs) }
+            small { "Files, folders/ or globs in the store, one per line." }
+        }
+        label {
+            (Field::Uploads.label())
+            input type="file" data-part="input" multiple;
+        }
+        ul.chosen data-list="input" aria-label=(Field::Uploads.label()) {}
+        label {
+            (Field::Output.label())
+            input type="text" name="output" value=(form.output) required spellcheck="false";
+        }
+        label.check {
+            input type="checkbox" name="overwrite" checked[form.overwrite.is_some()];
+            " " (Field::Overwrite.label())
+        }
+        div.pair {
+            label {
+                (Field::Maps.label())
+                input type="number" name="maps" min="1" max=(MAX_TASKS) value=(form.maps) placeholder="automatic";
+                small { "About this many: files are cut at whole MiB." }
+            }
+            label {
+                (Field::Parts.label())
+                input type="number" name="reducers" min="1" max=(limits::PARTS) value=(form.reducers)
+                    placeholder="automatic";
+                small { "One reducer writes each part." }
+            }
+        }
+    }
+}
+
+fn more_options(form: &Form) -> Markup {
+    let texts = [&form.format, &form.encoding, &form.bad_records, &form.compress];
+    let is_filled = texts.iter().any(|text| !text.is_empty()) || form.allow_empty.is_some();
+    html! {
+        details open[is_filled] {
+            summary { "More options" }
+            div.pair {
+                label {
+                    (Field::Format.label())
+                    input type="text" name="format" value=(form.format) placeholder="lines" spellcheck="false";
+                    small { "Such as csv, json, xml:NAME or whole." }
+                }
+                label {
+                    (Field::Encoding.label())
+                    input type="text" name="encoding" value=(form.encoding) placeholder="utf-8" spellcheck="false";
+                    small { "Of the inputs, such as latin-1." }
+                }
+                label {
+                    (Field::BadRecords.label())
+                    input type="number" name="bad_records" min="0" max=(limits::BAD_RECORDS) value=(form.bad_records)
+                        placeholder="0";
+                }
+                label {
+                    (Field::Compress.label())
+                    select name="compress" {
+                        option value="" { "as the app does" }
+                        @for codec in ["gzip", "zstd"] {
+                            option value=(codec) selected[codec == form.compress] { (codec) }
+                        }
+                    }
+                }
+            }
+            label.check {
+                input type="checkbox" name="allow_empty" checked[form.allow_empty.is_some()];
+                " " (Field::AllowEmpty.label())
             }
         }
     }

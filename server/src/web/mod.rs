@@ -30,6 +30,8 @@ mod upload;
 mod users;
 mod workers;
 
+use std::collections::BTreeMap;
+
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Query, RawPathParams, Request};
@@ -40,12 +42,13 @@ use axum::http::header::{
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get};
+use gristmill_engine::registry::Entry;
 use serde::de::DeserializeOwned;
 use tonic::service::Routes;
 use tonic::{Code, Status};
 
 use crate::api::http;
-use crate::ui::{Page, Visitor, assets, encoded, trouble};
+use crate::ui::{Page, Visitor, advice, assets, encoded, trouble};
 use session::{Visit, Web};
 
 /// The Content-Security-Policy of all pages. Forms may be sent only to this origin, and no other page may embed these
@@ -56,10 +59,10 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
                       trusted-types sections";
 
 /// Adds the pages next to the services that they call. `cluster` is the cluster's id. It is `None` on a node that is
-/// not a master, which serves no pages.
-pub(super) fn add_routes(services: Routes, cluster: Option<u64>, login: bool) -> Routes {
+/// not a master, which serves no pages. The form for new jobs parses its flags with `apps`.
+pub(super) fn add_routes(services: Routes, cluster: Option<u64>, login: bool, apps: BTreeMap<String, Entry>) -> Routes {
     let Some(cluster) = cluster else { return services };
-    let web = Web::new(services.clone().prepare(), cluster, login);
+    let web = Web::new(services.clone().prepare(), cluster, login, apps);
     let answer = move |path: RawPathParams, request: Request| {
         let web = web.clone();
         async move {
@@ -210,7 +213,7 @@ fn refused(status: &Status, page_name: &str, visitor: &Visitor) -> Response {
         _ => "The request failed",
     };
 
-    let sections = vec![("refused", trouble(title, message, &next_step))];
+    let sections = vec![("refused", trouble(title, &advice::message(message), &advice::next_step(&next_step)))];
     let mut response = document(&Page::fixed(title, Page::NO_TAB, sections), visitor);
     *response.status_mut() = http::code(status);
     response

@@ -4,7 +4,7 @@
 //! read, and that browsers send only with requests from this origin (SameSite=Strict). When the access token is about
 //! to expire, the next request renews it.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +14,7 @@ use axum::extract::Request;
 use axum::http::header::{AUTHORIZATION, COOKIE, HOST};
 use axum::http::{HeaderMap, HeaderValue, Method};
 use gristmill_cluster::control::ids::job_name;
+use gristmill_engine::registry::Entry;
 use gristmill_proto::v1 as api;
 use gristmill_proto::v1::access_client::AccessClient;
 use gristmill_proto::v1::apps_client::AppsClient;
@@ -55,6 +56,8 @@ struct Inner {
     /// Name of the cookie. It contains the cluster's id, so that clusters on the same machine do not share cookies.
     cookie: String,
     login: bool,
+    /// The apps of this master, by name.
+    apps: BTreeMap<String, Entry>,
     renewed: Mutex<VecDeque<Renewal>>,
     received_forms: ReceivedForms,
     /// Limits uploads of app files to one at a time, because each is held in memory.
@@ -98,13 +101,14 @@ pub(super) fn read_cookie<'h>(headers: &'h HeaderMap, wanted: &str) -> Option<&'
 }
 
 impl Web {
-    pub(super) fn new(services: Routes, cluster: u64, login: bool) -> Self {
+    pub(super) fn new(services: Routes, cluster: u64, login: bool, apps: BTreeMap<String, Entry>) -> Self {
         let cookie = format!("gristmill-{cluster:016x}");
         Self(Arc::new(Inner {
             services,
             cluster,
             cookie,
             login,
+            apps,
             renewed: Mutex::default(),
             received_forms: ReceivedForms::default(),
             files: Semaphore::new(1),
@@ -113,6 +117,10 @@ impl Web {
 
     pub(super) fn services(&self) -> Routes {
         self.0.services.clone()
+    }
+
+    pub(super) fn app(&self, name: &str) -> Option<&Entry> {
+        self.0.apps.get(name)
     }
 
     /// Expands a job's number to its full id.

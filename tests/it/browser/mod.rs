@@ -7,12 +7,14 @@
 //! screenshots in docs/screenshots. `html` needs no browser. `site` searches the manual.
 
 mod accounts;
+#[cfg(feature = "objects")]
+mod bucket;
 mod data;
 mod datasets;
 mod driver;
 mod figures;
 mod form;
-mod guarded;
+pub(crate) mod guarded;
 pub(crate) mod html;
 mod many;
 mod pictures;

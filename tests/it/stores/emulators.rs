@@ -78,7 +78,7 @@ impl Emulator {
         SHARED.get_or_init(|| Self { kind: "gs", address: google::start(), shell: None, minio: None })
     }
 
-    pub(super) fn s3() -> &'static Self {
+    pub(crate) fn s3() -> &'static Self {
         static SHARED: OnceLock<Emulator> = OnceLock::new();
         SHARED.get_or_init(|| Self::minio(Ipv4Addr::LOCALHOST.into()))
     }

@@ -1,0 +1,84 @@
+//! Stores the uploaded files of an app, and reads the list of them that comes back with the form.
+
+use axum::http::{Method, StatusCode};
+use bytes::Bytes;
+use gristmill_cluster::control::commit::hex;
+use gristmill_proto::v1 as api;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+use tonic::Status;
+
+use super::mistake::Mistake;
+use crate::ui::encoded;
+use crate::ui::submit::Field;
+use crate::web::forwarded;
+use crate::web::session::Visit;
+
+/// Maximum size in bytes of an app file that is uploaded through a page.
+pub(in crate::web) const FILE_BYTES: usize = 64 << 20;
+
+/// A file of an app that is stored in the cluster.
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::web) struct StoredFile {
+    path: String,
+    /// SHA-256, hexadecimal.
+    digest: String,
+    bytes: u64,
+}
+
+/// Stores a file of an app in the cluster.
+pub(in crate::web) async fn store_app_file(visit: &Visit, path: String, content: Bytes) -> Result<StoredFile, Status> {
+    let digest = hex(&Sha256::digest(&content));
+    let bytes = content.len() as u64;
+    let address = format!("/v1/app-files/{}", encoded(&digest));
+    let answer = forwarded(visit, Method::PUT, &address, content.into()).await?;
+    match answer.status() {
+        StatusCode::OK => Ok(StoredFile { path, digest, bytes }),
+        StatusCode::FORBIDDEN => Err(Status::permission_denied("you may not upload apps")),
+        status => Err(Status::unavailable(format!("storing {path} failed: {status}; try again"))),
+    }
+}
+
+/// Parses the list that the page's script sends for a file field. Without the script, there is no list.
+pub(super) fn parse_list<T: DeserializeOwned>(field: Field, json: &str) -> Result<Vec<T>, Mistake> {
+    if json.is_empty() {
+        return Ok(Vec::new());
+    }
+    serde_json::from_str(json).map_err(|_| Mistake::DamagedList(field))
+}
+
+/// Parses the list of an app's files. They share one folder, so their names must differ.
+pub(super) fn parse_app_files(json: &str) -> Result<Vec<api::AppFile>, Mistake> {
+    let mut files: Vec<api::AppFile> = Vec::new();
+    for StoredFile { path, digest, bytes } in parse_list::<StoredFile>(Field::Files, json)? {
+        if files.iter().any(|file| file.path == path) {
+            return Err(Mistake::SameName(path));
+        }
+        let digest = parse_digest(&digest).ok_or(Mistake::DamagedList(Field::Files))?;
+        files.push(api::AppFile { path, digest: digest.into(), bytes });
+    }
+    Ok(files)
+}
+
+fn parse_digest(hex: &str) -> Option<Vec<u8>> {
+    if hex.len() != 64 {
+        return None;
+    }
+
+    let byte_at = |index: usize| u8::from_str_radix(hex.get(index..index + 2)?, 16).ok();
+    (0..64).step_by(2).map(byte_at).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn digests_are_parsed() {
+        assert_eq!(parse_digest(&"0f".repeat(32)), Some(vec![15; 32]));
+        for wrong in ["", "0f", &"0g".repeat(32), &"\u{e9}".repeat(32)] {
+            assert_eq!(parse_digest(wrong), None, "{wrong}");
+        }
+    }
+}
