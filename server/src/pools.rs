@@ -10,7 +10,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gristmill_cluster::control::rights::{ANONYMOUS, Principal, Right, Rights, built_in};
+use gristmill_cluster::control::rights::{ANONYMOUS, Principal, Right, Rights, built_in, outline};
 use gristmill_cluster::node::env::{Env as _, Note};
 use gristmill_cluster::node::master::{ApiError, Code as Kind, MasterNode};
 use gristmill_cluster::node::pods::Pods;
@@ -297,7 +297,7 @@ impl Jobs for JobSubmitter {
     fn status<'s>(&'s self, job: &'s str) -> Answer<'s, Option<api::JobStatus>> {
         Box::pin(async move {
             match self.node.job(&self.owner(), job).await {
-                Ok(status) => Ok(Some(status)),
+                Ok(status) => Ok(Some(for_kubernetes(status))),
                 Err(ApiError::Refused { code: Kind::NotFound, .. }) => Ok(None),
                 Err(e) => Err(refused(&api_status(e))),
             }
@@ -316,6 +316,17 @@ impl Jobs for JobSubmitter {
     fn noted(&self, line: &str) {
         self.world.note(Note::Trouble { what: line.into() });
     }
+}
+
+/// What the status and the events of a MapReduceJob may tell. Their readers need no right to the user's data.
+fn for_kubernetes(job: api::JobStatus) -> api::JobStatus {
+    // The operator recognizes its own cancellations by their reason.
+    let cancellation = job.error.clone().filter(|error| error.reason() == api::job_error::Reason::Cancelled);
+    let mut job = outline::status(job);
+    if let Some(error) = &mut job.error {
+        error.next_step = format!("see `gristmill job show {}`", job.id);
+    }
+    api::JobStatus { error: cancellation.or(job.error), ..job }
 }
 
 /// Converts a gRPC status to the operator's error, which has a reason and says whether a retry can succeed.

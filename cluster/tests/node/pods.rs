@@ -10,7 +10,7 @@ use gristmill_cluster::node::pods::{Event, Phase, Pod, Pods, Pool, Reason, Refus
 use gristmill_raft::runtime::AsyncRuntime as _;
 
 use super::gated::GATES;
-use super::world::{Cluster, Rt, Setup, run, until};
+use super::world::{Cluster, Rt, Setup, ann, run, until};
 
 /// The name of the only worker, and the name and UID of its pod.
 const WORKER: &str = "w";
@@ -95,11 +95,12 @@ fn a_job_shows_the_error_of_its_pool_and_logs_the_last_output_of_its_pod() {
         until(async || cluster.job(&job).await.notices == ["pools: InvalidPool: max is missing"]).await;
 
         pods.has_crashed.store(true, SeqCst);
-        let log = async || cluster.masters[0].logs(&job, "").unwrap().next().await.unwrap();
+        let status = cluster.job(&job).await;
+        let log = async || cluster.masters[0].logs(&ann(), &status, "").unwrap().next().await.unwrap();
         until(async || !log().await.is_empty()).await;
-        let (lines, submitted_ms) = (log().await, cluster.job(&job).await.submitted_ms);
+        let lines = log().await;
         gate.holds_maps.store(false, SeqCst);
-        assert!(lines.iter().all(|line| line.task == "pod w" && line.time_ms >= submitted_ms), "{lines:?}");
+        assert!(lines.iter().all(|line| line.task == "pod w" && line.time_ms >= status.submitted_ms), "{lines:?}");
         assert!(lines[0].line.contains("OOMKilled") && lines[1].line == "loading the model", "{lines:?}");
     });
 }

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use gristmill_cluster::control::master::ClusterMetrics;
+use gristmill_cluster::control::rights::Principal;
 use gristmill_cluster::node::master::{ApiError, MasterNode};
 use gristmill_proto::v1 as api;
 
@@ -32,7 +33,7 @@ impl Users {
             let status = master.status().await?;
             let workers = master.workers().await?.workers;
             let pools = master.pools().await.unwrap_or_default();
-            let audit = requests::audit(&master, 0).await?;
+            let audit = requests::audit(&master, &Principal::system(), 0).await?;
             let metrics = master.metrics().map(|(metrics, _)| metrics);
             Ok::<_, ApiError>((Census { status, workers, pools, audit }, metrics))
         });

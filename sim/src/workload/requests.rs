@@ -97,7 +97,7 @@ requests! { |master, who, request|
     "Users/RotateKeys" RotateKeysRequest -> RotateKeysResponse = master.rotate_keys(&who, request.at_once).await;
     "Users/Policy" PolicyRequest -> AccessPolicy = master.policy().await;
     "Users/SetPolicy" AccessPolicy -> AccessPolicy = master.set_policy(&who, request).await;
-    "Users/Audit" AuditRequest -> Vec<AuditEvent> = audit(&master, request.from).await;
+    "Users/Audit" AuditRequest -> Vec<AuditEvent> = audit(&master, &who, request.from).await;
 }
 
 /// Waits briefly for the end of a job. Returns whether the wait finished before its timeout, and the status.
@@ -110,7 +110,7 @@ async fn watch(master: &Master, who: &Principal, job: &str) -> Result<(bool, Job
 /// Reads a job's log to its end. Returns one batch of lines for each read.
 async fn logs(master: &Master, who: &Principal, request: LogsRequest) -> Result<Vec<Vec<LogLine>>, ApiError> {
     let status = master.job(who, &request.job).await?;
-    let mut reader = master.logs(&status.id, &request.task)?;
+    let mut reader = master.logs(who, &status, &request.task)?;
     let mut batches = Vec::new();
     loop {
         let lines = reader.next().await?;
@@ -122,11 +122,11 @@ async fn logs(master: &Master, who: &Principal, request: LogsRequest) -> Result<
 }
 
 /// All pages of the audit log.
-pub(super) async fn audit(master: &Master, from: u64) -> Result<Vec<AuditEvent>, ApiError> {
+pub(super) async fn audit(master: &Master, who: &Principal, from: u64) -> Result<Vec<AuditEvent>, ApiError> {
     let mut events = Vec::<AuditEvent>::new();
     loop {
         let next = events.last().map_or(from, |last| last.id + 1);
-        let page = master.audit(next).await?;
+        let page = master.audit(who, next).await?;
         if page.is_empty() {
             return Ok(events);
         }

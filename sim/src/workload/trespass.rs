@@ -118,7 +118,7 @@ impl User {
         let has_failed = |state| matches!(state, JobState::Failed | JobState::Cancelled);
         let job = self.users.ledger().jobs.iter().find(|(_, job)| has_failed(job.state)).map(|(id, _)| id.clone());
         let Some(job) = job else { return Ok(()) };
-        self.granted(&Me, role(name, &["jobs.submit", "jobs.cancel.any", "data.read", "data.write"])).await?;
+        self.granted(&Me, role(name, &["jobs.submit", "jobs.cancel.any", "data.read.any", "data.write"])).await?;
         let guest = self.log_in_new_user(name, name).await?;
         self.refused(&guest, Code::Denied, api::RetryJobRequest { job, key: name.into() }).await?;
         self.granted(&Me, api::RemoveUserRequest { name: name.into() }).await

@@ -11,7 +11,7 @@ use crate::cluster::nodes::{Node, users};
 use crate::program::{Folder, until};
 
 /// Sends a request as some browser might. Returns the status code, the head and the body.
-pub(super) fn asked(at: &str, verb: &str, path: &str, headers: &str, body: &str) -> (u16, String, String) {
+pub(crate) fn asked(at: &str, verb: &str, path: &str, headers: &str, body: &str) -> (u16, String, String) {
     let mut stream = TcpStream::connect(at).unwrap();
     let length = body.len();
     // HTTP/1.0, so that the body is not sent in chunks.
@@ -32,7 +32,7 @@ def map(key, value):
     yield key, 1
 ";
 
-pub(super) const FORM: &str = "Content-Type: application/x-www-form-urlencoded\r\n";
+pub(crate) const FORM: &str = "Content-Type: application/x-www-form-urlencoded\r\n";
 
 /// Every state-changing request that the pages send. `JOB` is a placeholder for the id of a running job.
 const CHANGES: &[(&str, &str, &str)] = &[
@@ -72,7 +72,7 @@ const ELSEWHERE: &[&str] = &[
 ];
 
 /// The response's session cookie, as a request header. Asserts that it is `HttpOnly` and `SameSite=Strict`.
-fn cookie(head: &str) -> String {
+pub(crate) fn cookie(head: &str) -> String {
     let line = head.lines().find_map(|line| line.strip_prefix("set-cookie: ")).unwrap_or_else(|| panic!("{head}"));
     let (value, attributes) = line.split_once("; ").unwrap();
     let attributes: Vec<&str> = attributes.split("; ").collect();

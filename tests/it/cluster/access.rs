@@ -21,7 +21,7 @@ use super::nodes::{Node, PATIENCE, answered, is_transient, logged_in, secret, te
 use crate::process::Process;
 use crate::program::{CLOCK, Folder, until};
 
-pub(super) const PASSWORD: &str = "the third password";
+pub(crate) const PASSWORD: &str = "the third password";
 
 /// A cluster in one process whose users must log in, and a token of its administrator.
 fn begun(folder: &Folder) -> (Node, String) {
@@ -30,13 +30,13 @@ fn begun(folder: &Folder) -> (Node, String) {
     (node, admin)
 }
 
-fn bearing(token: &str) -> String {
+pub(crate) fn bearing(token: &str) -> String {
     if token.is_empty() { JSON.into() } else { format!("{JSON}Authorization: Bearer {token}\r\n") }
 }
 
 /// Sends a JSON request, and checks the status code. Repeats it while the answer is 503, which means that the request
 /// had no effect.
-pub(super) fn ask(at: &str, token: &str, verb: &str, path: &str, body: Value, expected: u16) -> Value {
+pub(crate) fn ask(at: &str, token: &str, verb: &str, path: &str, body: Value, expected: u16) -> Value {
     let (begun, body) = (Instant::now(), body.to_string());
     let (code, text) = loop {
         let (code, text) = http(at, verb, path, &bearing(token), &body);
@@ -50,7 +50,7 @@ pub(super) fn ask(at: &str, token: &str, verb: &str, path: &str, body: Value, ex
 }
 
 /// Creates a user with this role, logs in, and returns the access token.
-pub(super) fn user(at: &str, admin: &str, name: &str, role: &str) -> String {
+pub(crate) fn user(at: &str, admin: &str, name: &str, role: &str) -> String {
     let user = json!({"name": name, "role": role, "password": PASSWORD, "keep_password": true});
     ask(at, admin, "POST", "/v1/users", user, 200);
     login(at, name)
@@ -97,7 +97,7 @@ const TABLE: &[(&str, &str, Code)] = &[
     ("gristmill.v1.Jobs/Retry", "aou", Code::NotFound),
     ("gristmill.v1.Jobs/Result", "aru", Code::NotFound),
     ("gristmill.v1.Jobs/Read", "au", Code::NotFound),
-    ("gristmill.v1.Jobs/Logs", "aoru", Code::NotFound),
+    ("gristmill.v1.Jobs/Logs", "aru", Code::NotFound),
     ("gristmill.v1.Jobs/History", "aoru", Code::NotFound),
     ("gristmill.v1.Cluster/Status", "aoru", Code::Ok),
     ("gristmill.v1.Cluster/Workers", "aoru", Code::Ok),
@@ -116,7 +116,7 @@ const TABLE: &[(&str, &str, Code)] = &[
     ("gristmill.v1.Data/Remove", "au", Code::InvalidArgument),
     ("gristmill.v1.Apps/Missing", "au", Code::Ok),
     ("gristmill.v1.Apps/PutFile", "au", Code::InvalidArgument),
-    ("gristmill.v1.Apps/GetFile", "aoru", Code::InvalidArgument),
+    ("gristmill.v1.Apps/GetFile", "aru", Code::InvalidArgument),
     ("gristmill.v1.Apps/Push", "au", Code::InvalidArgument),
     ("gristmill.v1.Apps/List", "aoru", Code::Ok),
     ("gristmill.v1.Apps/Remove", "au", Code::InvalidArgument),
@@ -359,7 +359,7 @@ fn users_cannot_see_files_jobs_and_apps_of_others() {
     for (below, answers) in [
         ("", [200, 404, 200, 200]),
         ("/result", [200, 404, 200, 403]),
-        ("/logs", [200, 404, 200, 200]),
+        ("/logs", [200, 404, 200, 403]),
         ("/events", [200, 404, 200, 200]),
         ("/watch", [200, 404, 200, 200]),
     ] {

@@ -3,7 +3,7 @@
 //! `nodes` starts and kills processes, and `outputs` checks that readers see no partial output. `figures` measures.
 //! `released` opens data that earlier releases stored. The other files are named after their subject.
 
-mod access;
+pub(crate) mod access;
 pub(crate) mod api;
 mod apps;
 mod backup;

@@ -30,7 +30,8 @@ fn the_list_of_rights_in_docs_is_up_to_date() {
     let mut text = String::from(
         "# Rights\n\nAll rights, the roles that have them, and the right that each call requires. This page is generated from \
          `cluster/src/control/rights/mod.rs`.\nCalls that are not listed are denied to everybody.\nRights that end in `.any` apply to \
-         the resources of all users, the others to the user's own ([Manage users](../guides/users.md)).\nSome rights [lead to all others](../guides/users.md#rights-that-reach-further), so read that before you grant `operator` or `users.manage`.\n\n## Roles\n\n| right | allows |",
+         the resources of all users, the others to the user's own ([Manage users](../guides/users.md)).\nSome rights [lead to all others](../guides/users.md#rights-that-reach-further), so read that before you grant `operator` or `users.manage`.\n\
+         A job's messages, logs, flags and keys can quote records, so they [need the right to its user's data](../guides/users.md#who-sees-a-record).\n\n## Roles\n\n| right | allows |",
     );
     BUILT_IN.iter().for_each(|(role, _)| text += &format!(" {role} |"));
     text += "\n|---|---|";

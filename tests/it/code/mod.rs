@@ -27,4 +27,4 @@ mod tables;
 #[cfg(feature = "scripts")]
 mod ties;
 #[cfg(feature = "wasm")]
-mod wasm;
+pub(crate) mod wasm;

@@ -56,7 +56,7 @@ const FIRST_LINE: &str = r#"(func (export "map") (param $at i32) (param $len i32
     (call $log (i32.const 12) (i32.const 5))
     (call $pair (local.get $at) (local.get $n)))"#;
 
-fn map(body: &str) -> Vec<u8> {
+pub(crate) fn map(body: &str) -> Vec<u8> {
     module(&format!(r#"(func (export "map") (param $at i32) (param $len i32) (result i32) {body})"#))
 }
 

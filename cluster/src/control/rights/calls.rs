@@ -14,7 +14,7 @@ pub const CALLS: &[(&str, Needs)] = &[
     ("gristmill.v1.Jobs/Retry", Needs::Own(Right::JobsCancel, Right::JobsCancelAny)),
     ("gristmill.v1.Jobs/Result", Needs::Own(Right::JobsRead, Right::DataReadAny)),
     ("gristmill.v1.Jobs/Read", Needs::Right(Right::JobsSubmit)),
-    ("gristmill.v1.Jobs/Logs", Needs::Own(Right::JobsRead, Right::JobsReadAny)),
+    ("gristmill.v1.Jobs/Logs", Needs::Own(Right::JobsRead, Right::DataReadAny)),
     ("gristmill.v1.Jobs/History", Needs::Own(Right::JobsRead, Right::JobsReadAny)),
     ("gristmill.v1.Cluster/Status", Needs::Right(Right::ClusterRead)),
     ("gristmill.v1.Cluster/Workers", Needs::Right(Right::ClusterRead)),
@@ -34,7 +34,7 @@ pub const CALLS: &[(&str, Needs)] = &[
     // from somebody who has it.
     ("gristmill.v1.Apps/Missing", Needs::Own(Right::JobsSubmit, Right::AppsPush)),
     ("gristmill.v1.Apps/PutFile", Needs::Own(Right::JobsSubmit, Right::AppsPush)),
-    ("gristmill.v1.Apps/GetFile", Needs::Own(Right::AppsRead, Right::AppsReadAny)),
+    ("gristmill.v1.Apps/GetFile", Needs::Own(Right::AppsRead, Right::DataReadAny)),
     ("gristmill.v1.Apps/Push", Needs::Own(Right::AppsPush, Right::AppsPushAny)),
     ("gristmill.v1.Apps/List", Needs::Own(Right::AppsRead, Right::AppsReadAny)),
     ("gristmill.v1.Apps/Remove", Needs::Own(Right::AppsPush, Right::AppsPushAny)),

@@ -3,8 +3,11 @@
 //! A right allows one action on one kind of resource, such as `jobs.cancel`. It applies to the user's own resources.
 //! The same right with the suffix `.any` applies to the resources of all users. [`CALLS`] lists every call of every
 //! service; calls that are not listed are denied to everybody. `docs/reference/rights.md` is generated from this code.
+//! [`visible`] decides how much of an answer a caller sees.
 
 mod calls;
+pub mod outline;
+pub mod visible;
 
 use std::fmt;
 use std::sync::Arc;
@@ -28,15 +31,15 @@ macro_rules! rights {
 rights! {
     JobsSubmit "jobs.submit" "Submit jobs whose inputs the user may read and whose output the user may write",
     JobsRead "jobs.read" "See own jobs: state, history, logs and results",
-    JobsReadAny "jobs.read.any" "See the jobs of all users, but not their results",
+    JobsReadAny "jobs.read.any" "See the jobs of all users: states, times, sizes, workers and the kinds of failures",
     JobsCancel "jobs.cancel" "Cancel and retry own jobs",
-    JobsCancelAny "jobs.cancel.any" "Cancel and retry the jobs of all users",
+    JobsCancelAny "jobs.cancel.any" "Cancel the jobs of all users; with `jobs.submit` and `data.read.any`, also retry them",
     DataRead "data.read" "Read own files, and files below shared/",
-    DataReadAny "data.read.any" "Read all files, and the results of all jobs",
+    DataReadAny "data.read.any" "Read all files, and the results, logs, messages, flags, counters and keys of all jobs",
     DataWrite "data.write" "Store and remove own files",
     DataWriteAny "data.write.any" "Store and remove all files",
     AppsRead "apps.read" "See and run own apps",
-    AppsReadAny "apps.read.any" "See and run the apps of all users",
+    AppsReadAny "apps.read.any" "List the apps of all users; with `jobs.submit`, also run them and see their flags",
     AppsPush "apps.push" "Push and remove own apps",
     AppsPushAny "apps.push.any" "Push and remove the apps of all users",
     ClusterRead "cluster.read" "See masters, workers and the apps that they offer",

@@ -16,6 +16,7 @@ use super::{Log, MasterEnv};
 use crate::control::apply::Change;
 use crate::control::ids::{self, TaskId};
 use crate::control::master::{Config, Effect, EffectError, Input, Leadership, Master, Now, Proposed};
+use crate::control::rights::outline;
 use crate::control::state::State;
 use crate::node::clock;
 use crate::node::env::Note;
@@ -318,7 +319,7 @@ impl<E: MasterEnv> Driver<E> {
             };
             if let Err(EffectError::Later(why)) = &result {
                 let job = ids::job_name(driver.state().cluster(), job);
-                driver.env.note(Note::StepError { job, doing, why: why.clone() });
+                driver.env.note(Note::StepError { job, doing, why: outline::store_error(why) });
             }
             driver.handle_input(input(result));
         }));

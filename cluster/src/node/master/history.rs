@@ -14,7 +14,7 @@ use super::driver::Driver;
 use super::error::{no_job, refused};
 use super::jobs::{Jobs, sees};
 use super::{ApiError, Code, MasterEnv};
-use crate::control::rights::Principal;
+use crate::control::rights::{Principal, visible};
 use crate::control::{commit, history};
 use crate::node::objects;
 use crate::store::{self, Kind, Name};
@@ -56,7 +56,8 @@ impl<E: MasterEnv> History<'_, E> {
             if !sees(who, &owner) {
                 return Err(no_job(job));
             }
-            return Ok(archived.events.into_iter().filter(|event| event.time_ms >= from_ms).collect());
+            let events = archived.events.into_iter().filter(|event| event.time_ms >= from_ms).collect();
+            return Ok(visible::events(who, &owner, events));
         };
 
         if !sees(who, &record.principal) {
@@ -64,11 +65,12 @@ impl<E: MasterEnv> History<'_, E> {
         }
 
         // Building the history of a large job is slow, so it must not block the runtime's tasks.
+        let who = who.clone();
         let built = self.env.blocking(move || {
             let mut events = history::events(state.cluster(), &record, from_ms);
             events.extend(running);
             events.sort_by_key(|event| event.time_ms);
-            events
+            visible::events(&who, &record.principal, events)
         });
         built.await.ok_or_else(|| {
             refused(Code::Unknown, format!("building the history of job {job} panicked"), "see the master's log")
@@ -76,8 +78,12 @@ impl<E: MasterEnv> History<'_, E> {
     }
 
     /// A reader of the logs of all tasks of a job, or of a single task if `task` is given, as in "map 12".
-    pub(super) fn logs(&self, job: &str, task: &str) -> Result<LogReader<E>, ApiError> {
-        let number = self.jobs.number(job)?;
+    pub(super) fn logs(&self, who: &Principal, job: &api::JobStatus, task: &str) -> Result<LogReader<E>, ApiError> {
+        self.jobs.require_data_right(who, job, "Jobs/Logs", "reading its logs")?;
+
+        // The logs of a pass are stored under its parent job.
+        let id = if job.parent.is_empty() { &job.id } else { &job.parent };
+        let number = self.jobs.number(id)?;
         let mut prefix = commit::logs(self.consensus.state().cluster(), number);
         if !task.is_empty() {
             if !is_task_name(task) {

@@ -20,7 +20,7 @@ use super::operations::Operations;
 use super::{ApiError, Code, MasterEnv};
 use crate::control::commit;
 use crate::control::ids::{job_name, job_of_name};
-use crate::control::rights::{Principal, Right};
+use crate::control::rights::{Principal, Right, visible};
 use crate::node::objects;
 use crate::store::Kind;
 
@@ -62,7 +62,24 @@ impl<E: MasterEnv> Jobs<'_, E> {
     pub(super) async fn job(&self, who: &Principal, job: &str) -> Result<api::JobStatus, ApiError> {
         self.consensus.confirm().await?;
         let status = self.status_of(job).await?;
-        if sees(who, &status.principal) { Ok(status) } else { Err(no_job(job)) }
+        if sees(who, &status.principal) { Ok(visible::status(who, status)) } else { Err(no_job(job)) }
+    }
+
+    /// Denies `call` unless `who` has the right to the data of the job's user. `doing` completes the message, as in
+    /// "reading its logs".
+    pub(super) fn require_data_right(
+        &self,
+        who: &Principal,
+        job: &api::JobStatus,
+        call: &str,
+        doing: &str,
+    ) -> Result<(), ApiError> {
+        if visible::has_data_right(who, &job.principal) {
+            return Ok(());
+        }
+
+        let message = format!("job {} belongs to {}; {doing} needs the right data.read.any", job.id, job.principal);
+        Err(self.audit.audited(who, call, &job.id, refused(Code::Denied, message, "")))
     }
 
     async fn status_of(&self, job: &str) -> Result<api::JobStatus, ApiError> {
@@ -153,7 +170,7 @@ impl<E: MasterEnv> Jobs<'_, E> {
             next_page_token = last_id.to_string();
         }
 
-        let jobs = found.into_iter().map(|(_, status)| status).collect();
+        let jobs = found.into_iter().map(|(_, status)| visible::status(who, status)).collect();
         Ok(api::ListJobsResponse { jobs, next_page_token })
     }
 
@@ -204,10 +221,10 @@ impl<E: MasterEnv> Jobs<'_, E> {
         if status.state() != api::JobState::Cancelled {
             return Err(refused(Code::State, format!("job {job} has ended"), ""));
         }
-        Ok(status)
+        Ok(visible::status(who, status))
     }
 
-    /// Returns the status of a job, if `who` is allowed to cancel and retry the job.
+    /// Returns the whole status of a job, if `who` is allowed to cancel the job. Do not send it to `who`.
     pub(super) async fn changeable(&self, who: &Principal, job: &str) -> Result<api::JobStatus, ApiError> {
         self.consensus.confirm().await?;
         let status = self.status_of(job).await?;

@@ -237,6 +237,11 @@ impl<E: MasterEnv> Submissions<'_, E> {
             return Err(refused(Code::State, message, "retry that job"));
         }
 
+        // The caller would see the flags of the new job, and whatever its code prints.
+        if *who.name != status.principal {
+            self.jobs.require_data_right(who, &status, "Jobs/Retry", "retrying it")?;
+        }
+
         // The new job belongs to the caller, who needs the rights to run it.
         for spec in std::iter::successors(status.spec.as_ref(), |spec| spec.then.as_deref()) {
             self.may_run(who, spec).map_err(audited)?;

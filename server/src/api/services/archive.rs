@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use gristmill_cluster::control::commit;
+use gristmill_cluster::control::rights::{Principal, visible};
 use gristmill_cluster::store::{Error, Kind, Name, Store as _};
 use gristmill_proto::prost::{Message as _, decode_length_delimiter, length_delimiter_len};
 use gristmill_proto::v1 as api;
@@ -52,9 +53,15 @@ impl Archive {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Replaces the summaries in `jobs` with full statuses. Uses at most half of the time until `deadline`, so that the
-    /// response is not late.
-    pub(super) async fn complete(&self, store: &Shared, jobs: &mut [api::JobStatus], deadline: Instant) {
+    /// Replaces the summaries in `jobs` with what `who` sees of the full statuses. Uses at most half of the time until
+    /// `deadline`, so that the response is not late.
+    pub(super) async fn complete(
+        &self,
+        store: &Shared,
+        who: &Principal,
+        jobs: &mut [api::JobStatus],
+        deadline: Instant,
+    ) {
         let now = Instant::now();
         let time_left = deadline.saturating_duration_since(now);
         let until = now + STORE_TIMEOUT.min(time_left / 2);
@@ -65,7 +72,7 @@ impl Archive {
                 && let Ok(status) = api::JobStatus::decode(status)
                 && status.id == row.id
             {
-                *row = status;
+                *row = visible::status(who, status);
                 room = remaining;
             }
         };

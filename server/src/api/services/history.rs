@@ -57,8 +57,7 @@ impl Master {
     ) -> Result<Response<Answers<api::LogLine>>, Status> {
         // Check that the job exists and that the caller may see it.
         let job = self.job(&received, &who, request.job.clone()).await?;
-        let job_id = if job.parent.is_empty() { &job.id } else { &job.parent };
-        let mut logs = self.node.logs(job_id, &request.task).map_err(api_status)?;
+        let mut logs = self.node.logs(&who, &job, &request.task).map_err(api_status)?;
         let (send, receive) = tokio::sync::mpsc::channel(64);
         let master = self.clone();
         tokio::spawn(async move {

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use gristmill_cluster::control::rights::{Principal, Right};
+use gristmill_cluster::control::rights::Principal;
 use gristmill_cluster::node::master::{ApiError, Code as Kind, MasterNode};
 use gristmill_cluster::node::rpc::CallError;
 use gristmill_cluster::node::worker::Worker;
@@ -273,7 +273,7 @@ impl Jobs for Master {
         let mut found = self.call_or_forward(received, self.node.jobs(&who, &request)).await?;
         // The master that the client called fills in the archived jobs, so the leader skips this for a forwarded call.
         if !received.passed_on {
-            self.archive.complete(&self.store, &mut found.get_mut().jobs, received.until).await;
+            self.archive.complete(&self.store, &who, &mut found.get_mut().jobs, received.until).await;
         }
         Ok(found)
     }
@@ -338,16 +338,7 @@ impl Jobs for Master {
         let who = who(&request)?;
         let api::ResultRequest { job, part } = request.into_inner();
         let job = self.job(received, &who, job).await?;
-
-        // The right to see a job does not include the right to read its result.
-        if !who.may(Right::JobsRead, Right::DataReadAny, &job.principal) {
-            let message = format!(
-                "job {} belongs to {}; reading its result needs the right data.read.any",
-                job.id, job.principal
-            );
-            let denial = ApiError::Refused { code: Kind::Denied, message, next_step: String::new() };
-            return Err(api_status(self.node.audited(&who, "Jobs/Result", &job.id, denial)));
-        }
+        self.node.check_result_right(&who, &job).map_err(api_status)?;
         self.files.result(&who, &job, part).await.map(Response::new)
     }
 

@@ -138,7 +138,7 @@ impl Users for Master {
         let received = ReceivedCall::of(&request);
         let who = who(&request)?;
         let request = request.into_inner();
-        let leader = match self.node.audit(request.from).await {
+        let leader = match self.node.audit(&who, request.from).await {
             Ok(events) => return Ok(Response::new(self.stream_audit_log(events, who, request))),
             Err(ApiError::NotLeader { leader: Some(leader) }) if !received.passed_on => leader,
             Err(e) => return Err(api_status(e)),
@@ -174,7 +174,7 @@ impl Master {
 
                 let next = async {
                     master.node.check_still_valid(&who).await?;
-                    master.node.audit(last + 1).await
+                    master.node.audit(&who, last + 1).await
                 };
 
                 match next.await {

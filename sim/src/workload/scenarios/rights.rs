@@ -95,6 +95,7 @@ impl Matrix {
         let submission = self.stage.submission(PLAIN, "user0/out/cancelled");
         let Some(job) = cancelled_job(&mut self.user, &submission).await else { return };
         self.check_calls_about(&job, "jobs.read", "jobs.cancel").await;
+        self.check(&["jobs.read"], api::LogsRequest { job, ..Default::default() }).await;
     }
 
     async fn check_job_of_another(&mut self) {
@@ -102,12 +103,18 @@ impl Matrix {
         let submission = self.stage.submission(PLAIN, "user1/out/cancelled");
         let Some(job) = cancelled_job(&mut owner, &submission).await else { return };
         self.check_calls_about(&job, "jobs.read.any", "jobs.cancel.any").await;
+        let logs = api::LogsRequest { job: job.clone(), ..Default::default() };
+        self.check(&["jobs.read.any", "data.read.any"], logs).await;
+
+        let status = self.check(&["jobs.read.any"], api::GetJobRequest { job: job.clone() }).await.unwrap_or_default();
+        let names_output = status.spec.is_some_and(|spec| !spec.output.is_empty());
+        self.stage.expect(27, "the output of another user is named without data.read.any", names_output, false);
 
         let listed = self.check(&["jobs.read"], api::ListJobsRequest::default()).await.unwrap_or_default();
         let is_listed = listed.jobs.iter().any(|status| status.id == job);
         self.stage.expect(27, "the job of another user is listed without jobs.read.any", is_listed, false);
 
-        self.check_retry(job, submission, &["jobs.cancel.any", "data.write.any"]).await;
+        self.check_retry(job, submission, &["jobs.cancel.any", "data.read.any", "data.write.any"]).await;
     }
 
     async fn check_stream(&mut self) {
@@ -127,7 +134,6 @@ impl Matrix {
         self.check(&[to_read], api::GetJobRequest { job: job.into() }).await;
         self.check(&[to_read], api::WatchJobRequest { job: job.into() }).await;
         self.check(&[to_read], api::HistoryRequest { job: job.into(), from_ms: 0 }).await;
-        self.check(&[to_read], api::LogsRequest { job: job.into(), ..Default::default() }).await;
         self.check(&[to_cancel], api::CancelJobRequest { job: job.into(), reason: String::new() }).await;
     }
 

@@ -120,6 +120,10 @@ pub(super) fn run(program: &str, entries: &[Entry], matches: &ArgMatches) -> Res
     let number = matches.get_one::<u32>("number").copied().unwrap_or(0);
     let channel = channel(matches)?;
     let status = finish(channel.status(&id))?;
+    if !status.withheld.is_empty() {
+        return Err(Failure::Cluster(status.withheld));
+    }
+
     let temporary = match matches.get_one::<PathBuf>("keep") {
         Some(_) => None,
         None => {

@@ -92,6 +92,7 @@ fn as_json(event: &api::JobEvent) -> Value {
         "attempt": event.attempt, "worker": event.worker, "given_ms": event.given_ms, "backup": event.backup,
         "input_bytes": event.input_bytes, "output_records": event.output_records, "output_bytes": event.output_bytes,
         "spilled_bytes": event.spilled_bytes, "fetched_after_ms": event.fetched_after_ms,
+        "cause": event.cause().as_str_name().trim_start_matches("CAUSE_").to_lowercase(),
     })
 }
 

@@ -3,7 +3,7 @@
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1 as api;
 
-use crate::control::rights::Principal;
+use crate::control::rights::{Principal, visible};
 use crate::node::master::{ApiError, MasterEnv, MasterNode};
 use crate::node::rpc::CallError;
 
@@ -51,7 +51,8 @@ impl<E: MasterEnv> MasterNode<E> {
     ///
     /// # Errors
     /// Fails if the events cannot be read at the moment, or this master does not lead.
-    pub async fn audit(&self, from: u64) -> Result<Vec<api::AuditEvent>, ApiError> {
-        self.inner.audit().events(from).await
+    pub async fn audit(&self, who: &Principal, from: u64) -> Result<Vec<api::AuditEvent>, ApiError> {
+        let events = self.inner.audit().events(from).await?;
+        Ok(events.into_iter().map(|event| visible::audit_event(who, event)).collect())
     }
 }

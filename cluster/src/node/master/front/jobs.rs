@@ -94,9 +94,17 @@ impl<E: MasterEnv> MasterNode<E> {
     /// A reader of the logs of all tasks of a job, or of a single task if `task` is given, as in "map 12".
     ///
     /// # Errors
-    /// Fails if `task` or `job` is malformed.
-    pub fn logs(&self, job: &str, task: &str) -> Result<LogReader<E>, ApiError> {
-        self.inner.history().logs(job, task)
+    /// Fails if `who` lacks the right to the data of the job's user, or `task` is malformed.
+    pub fn logs(&self, who: &Principal, job: &api::JobStatus, task: &str) -> Result<LogReader<E>, ApiError> {
+        self.inner.history().logs(who, job, task)
+    }
+
+    /// Checks that `who` may read the result of a job.
+    ///
+    /// # Errors
+    /// Fails if `who` lacks the right to the data of the job's user.
+    pub fn check_result_right(&self, who: &Principal, job: &api::JobStatus) -> Result<(), ApiError> {
+        self.inner.jobs().require_data_right(who, job, "Jobs/Result", "reading its result")
     }
 
     /// `Jobs.Read`.

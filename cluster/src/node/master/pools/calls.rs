@@ -106,15 +106,19 @@ impl<E: MasterEnv> Calls<'_, E> {
     }
 
     /// Saves the last output of a failed pod, and publishes an event about the failure. Returns the last line of the
-    /// output. A pod's output is lost when the pod is deleted, so nothing is saved if somebody else deletes the pod
-    /// first.
+    /// output if the pod has failed to start. A pod's output is lost when the pod is deleted, so nothing is saved if
+    /// somebody else deletes the pod first.
     async fn handle_failed_pod(&self, name: &str, uid: &str, why: String) -> Option<String> {
         let output = self.pods.last_output(name, uid, knob!(MAX_OUTPUT_BYTES, 8, 64)).await;
-        if let Some((jobs, why)) = self.lost.get(uid) {
-            self.store_output(jobs, name, uid, why, &output).await;
-        }
+        let line = match self.lost.get(uid) {
+            // An app that ran there may have printed records, so the output goes only to the logs of its jobs.
+            Some((jobs, why)) => {
+                self.store_output(jobs, name, uid, why, &output).await;
+                None
+            }
+            None => output.lines().rfind(|line| !line.trim().is_empty()),
+        };
 
-        let line = output.lines().rfind(|line| !line.trim().is_empty());
         let line = line.map(|line| truncate(line.into(), knob!(MAX_LINE_BYTES, 4, 16)));
         let text = match &line {
             Some(line) => format!("{why}; its last log line: {line}"),
