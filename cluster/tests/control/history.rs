@@ -5,9 +5,10 @@ use gristmill_cluster::control::history;
 use gristmill_cluster::control::ids::Stage;
 use gristmill_cluster::control::job::JobState;
 use gristmill_cluster::control::limits;
+use gristmill_cluster::control::master::{Effect, Input, Proposed};
 use gristmill_proto::internal::v1 as wire;
-use gristmill_proto::v1::JobEvent;
 use gristmill_proto::v1::job_event::Kind;
+use gristmill_proto::v1::{FunctionFigures, JobEvent};
 use wire::command::Action;
 use wire::failure::Cause;
 
@@ -171,4 +172,32 @@ fn history_says_who_cancelled_a_job_and_why() {
     let reason = "the input is old".to_string();
     world.commit("bob", Action::CancelJob(wire::CancelJob { job, reason }));
     assert_eq!(texts(&events(&world, job), &[Kind::Cancelled]), ["cancelled [] cancelled by bob: the input is old"]);
+}
+
+#[test]
+fn a_cancelled_job_keeps_the_attempts_and_figures_that_were_running() {
+    let (mut world, job) = started(1, 1, "maps=1 parts=1");
+    world.commit("system", Action::RaiseLevel(wire::RaiseLevel { level: limits::INTERRUPTED_LEVEL }));
+    pass(&mut world, 500, &[0]);
+    let incarnation = world.workers[0].incarnation.unwrap();
+    let mut poll = world.workers[0].poll(incarnation);
+    poll.running[0].functions = vec![FunctionFigures { name: "price".into(), rows_in: 60, ..Default::default() }];
+    world.handle(Input::Poll(poll));
+
+    world.commit("bob", Action::CancelJob(wire::CancelJob { job, ..Default::default() }));
+    world.pass_changes();
+    let stopped = ["map 0 stopped: the job has ended [w0]"];
+    let of_leader = history::events(CLUSTER, &world.master.job(job).unwrap(), 0);
+    assert_eq!(texts(&of_leader, &[Kind::Stopped]), stopped, "the leader answers before the log has the attempt");
+    assert_eq!(world.master.status(job).unwrap().functions[0].rows_in, 60);
+    assert!(!world.lifecycles.iter().any(|effect| matches!(effect, Effect::Retire(_))), "the history waits for it");
+
+    // Applied twice, the command counts once.
+    let (_, command) = world.proposals.back().unwrap().clone();
+    world.commit_command(&command);
+    world.propose(Proposed::Applied, true);
+    world.restore();
+    assert_eq!(texts(&events(&world, job), &[Kind::Stopped]), stopped);
+    assert_eq!(world.state().job(job).unwrap().status(CLUSTER).functions[0].rows_in, 60);
+    world.heal();
 }
