@@ -214,6 +214,15 @@ impl Access {
         self.users.get(name).and_then(|user| user.quota).unwrap_or_default()
     }
 
+    /// Whether both have the same users, sessions, roles, keys and policy. Ignores the audit log.
+    pub fn has_accounts_of(&self, other: &Self) -> bool {
+        self.users == other.users
+            && self.sessions == other.sessions
+            && self.roles == other.roles
+            && self.keys == other.keys
+            && self.registration == other.registration
+    }
+
     /// Adds a user, or replaces the user of the same name.
     pub(super) fn insert_user(&mut self, user: wire::UserRecord) {
         let name: Arc<str> = user.name.as_str().into();

@@ -53,6 +53,12 @@ pub fn app_file(digest: &[u8]) -> String {
     format!("{ROOT}/apps/files/{}", hex(digest))
 }
 
+/// Folder of the versions of a pushed app, or of all apps if `app` is empty. All clusters on the same store share it.
+pub fn app_versions(app: &str) -> String {
+    let root = format!("{ROOT}/apps/named/");
+    if app.is_empty() { root } else { format!("{root}{app}/") }
+}
+
 /// A digest in hexadecimal.
 pub fn hex(digest: &[u8]) -> String {
     digest.iter().map(|byte| format!("{byte:02x}")).collect()

@@ -1,9 +1,11 @@
 //! Backups of the replicated state: their format, how to list, find and load them, and how a new cluster starts from
 //! one. The leader takes backups (`master/backup`).
 //!
-//! A backup contains only the replicated state, no other objects of the store.
+//! A backup contains only the replicated state, no other objects of the store. The leader also keeps a current copy of
+//! the accounts in the same format (`master/accounts_copy`), which a restore prefers to those of the backup.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 
 use gristmill_engine::knob;
@@ -13,6 +15,7 @@ use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 
 use super::env::Env;
+use super::master::signing_key;
 use super::objects::{self, with_retries};
 use super::spool::{self, Spool};
 use crate::control::apply::Ended;
@@ -85,6 +88,12 @@ pub enum Error {
         /// The part of the backup that this build does not understand.
         what: String,
     },
+    /// The copy of the accounts is damaged, or a later release wrote it.
+    #[error(
+        "cannot read {name}, the newest copy of the accounts: {what}; nothing was restored. To restore the backup's \
+         users and passwords, without sessions and tokens, move that copy's folder away"
+    )]
+    Accounts { name: String, what: String },
     /// No generation number is left, or concurrent restores keep claiming them.
     #[error("cluster {0} was restored too often, or other restores of it are running; start a new cluster instead")]
     Generations(String),
@@ -107,13 +116,50 @@ pub(crate) fn folder(cluster: u64) -> String {
     format!("{}backups/", commit::scratch_root(cluster))
 }
 
+/// Prefix of the copies of a cluster's accounts.
+pub(crate) fn accounts_folder(cluster: u64) -> String {
+    format!("{}accounts/", commit::scratch_root(cluster))
+}
+
 /// Prefix of the objects that mark the generations of a cluster.
 fn generations(cluster: u64) -> String {
     format!("{}restored/", commit::scratch_root(cluster))
 }
 
+/// The head of a backup of this state.
+pub(crate) fn describe(state: &State, time_ms: u64) -> BackupInfo {
+    BackupInfo {
+        cluster: format!("{:016x}", state.cluster()),
+        applied: state.applied(),
+        time_ms,
+        version: env!("CARGO_PKG_VERSION").into(),
+        feature_level: state.level(),
+        ..Default::default()
+    }
+}
+
+/// Writes a whole backup, a chunk at a time.
+pub(crate) fn write(writer: &mut impl io::Write, info: &BackupInfo, state: &State) -> io::Result<()> {
+    let mut digest = Sha256::new();
+    let mut add = |bytes: &[u8]| {
+        digest.update(bytes);
+        writer.write_all(bytes)
+    };
+
+    add(&head(info))?;
+    let mut length = 0_u64;
+    for chunk in state.snapshot() {
+        length += chunk.len() as u64;
+        add(&chunk)?;
+    }
+    add(&length.to_be_bytes())?;
+
+    writer.write_all(&digest.finalize())?;
+    writer.flush()
+}
+
 /// Encodes everything that precedes the body of a backup.
-pub(crate) fn head(info: &BackupInfo) -> Vec<u8> {
+fn head(info: &BackupInfo) -> Vec<u8> {
     let head = info.encode_to_vec();
     let length = u32::try_from(head.len()).unwrap_or(u32::MAX).to_be_bytes();
     [&MAGIC[..], &length, &crc32c::crc32c(&head).to_be_bytes(), &head].concat()
@@ -319,26 +365,48 @@ pub struct RestoredState {
     pub index: u64,
     /// Number of jobs that ended after the backup was taken.
     pub ended: usize,
+    /// The time of the newest known accounts, in milliseconds since 1970. `None` if the store has no copy of the
+    /// accounts, so that all sessions and tokens have ended.
+    pub accounts_ms: Option<u64>,
 }
 
 #[doc(hidden)]
 pub use RestoredState as Beginning;
 
-/// Prepares a backup for a new cluster: removes the workers, reads from the store how jobs ended after the backup, and
-/// claims a new generation. Every call claims another generation. Nothing else may write to the cluster's part of the
-/// store during the call.
+/// Prepares a backup for a new cluster: removes the workers, reads from the store the newest accounts and how jobs
+/// ended after the backup, and claims a new generation. Every call claims another generation. Nothing else may write to
+/// the cluster's part of the store during the call.
 ///
 /// # Errors
-/// Fails if the store fails or no generation number is left.
+/// Fails if the store fails, the copy of the accounts is damaged, or no generation number is left.
 pub async fn start_new_cluster<E: Env>(env: &E, Loaded { info, mut state }: Loaded) -> Result<RestoredState, Error> {
     let ended = ended_since(env, &state).await?;
+    let accounts = load_accounts(env, &state).await?;
     let generation = next_generation(env, &state, &info).await?;
+
+    let accounts_ms = accounts.as_ref().map(|copy| copy.info.time_ms.max(info.time_ms));
+    state.restore_accounts(accounts.map(|copy| copy.state), signing_key::<E::Rt>().ok());
     let index = state.start_new_cluster(generation << INDEX_BITS, env.wall_ms(), &ended);
-    Ok(RestoredState { state, term: generation << TERM_BITS, index, ended: ended.len() })
+    Ok(RestoredState { state, term: generation << TERM_BITS, index, ended: ended.len(), accounts_ms })
 }
 
 #[doc(hidden)]
 pub use start_new_cluster as begin_anew;
+
+/// Loads the newest copy of the accounts that belongs to the state of a backup, if there is one.
+async fn load_accounts<E: Env>(env: &E, backup: &State) -> Result<Option<Loaded>, Error> {
+    let folder = accounts_folder(backup.cluster());
+    let mut copies = with_retries::<E::Rt, _, _>(|| store::list_all(env.store(), &folder)).await?;
+    let Some((newest, _)) = copies.pop() else { return Ok(None) };
+    let copy = load(env, &newest).await.map_err(|e| match e {
+        Error::Damaged { name, what } | Error::Later { name, what } => Error::Accounts { name, what },
+        e => e,
+    })?;
+
+    // If the backup's generation has no copy, it ran an earlier release, which recorded no revocations.
+    let is_abandoned = copy.state.applied() >> INDEX_BITS < backup.applied() >> INDEX_BITS;
+    Ok(if is_abandoned { None } else { Some(copy) })
+}
 
 /// Reads the outcomes of jobs that ended after the backup was taken. Checks the jobs that are unfinished in the backup,
 /// and their follow-up jobs.

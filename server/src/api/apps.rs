@@ -73,7 +73,7 @@ struct StoredVersion {
 
 impl StoredVersion {
     fn parse(object: Name, meta: Meta) -> Option<Self> {
-        let relative_path = object.as_str().strip_prefix(&versions_prefix(""))?;
+        let relative_path = object.as_str().strip_prefix(&commit::app_versions(""))?;
         let (app, version) = relative_path.split_once('/')?;
         let app = app.to_string();
         let version = version.parse().ok()?;
@@ -149,7 +149,7 @@ impl Apps {
     /// All versions of one app, or of all apps if `name` is empty, including removed ones. Sorted by name, then newest
     /// first.
     async fn versions(&self, name: &str) -> Result<Vec<StoredVersion>, Status> {
-        let root = versions_prefix(name);
+        let root = commit::app_versions(name);
         let found = with_retries(|| list_all(&self.store, &root)).await.map_err(status)?;
         let mut versions: Vec<StoredVersion> =
             found.into_iter().filter_map(|(object, meta)| StoredVersion::parse(object, meta)).collect();
@@ -210,7 +210,7 @@ impl Apps {
             let version = newest.map_or(1, |newest| newest.version.saturating_add(1));
             let app = Some(app.clone());
             let pushed = api::PushedApp { name: name.into(), version, app, pushed_ms: now_ms(), owner };
-            let object = Name::new(format!("{}{version:010}", versions_prefix(name))).map_err(status)?;
+            let object = Name::new(format!("{}{version:010}", commit::app_versions(name))).map_err(status)?;
             let bytes = Arc::new(pushed.encode_to_vec());
             match with_retries(|| self.store.put(&object, bytes.clone())).await {
                 Ok(()) => return Ok(api::PushAppResponse { version, existed: false }),
@@ -313,12 +313,6 @@ fn is_older(meta: &Meta, min_age: Duration) -> bool {
 fn no_such_app(name: &str, version: u32) -> Status {
     let label = if version == 0 { name.to_string() } else { format!("{name}@{version}") };
     Status::not_found(format!("app {label} does not exist"))
-}
-
-/// Prefix of an app's versions, or of all versions if `name` is empty.
-fn versions_prefix(name: &str) -> String {
-    let root = format!("{ROOT}/apps/named/");
-    if name.is_empty() { root } else { format!("{root}{name}/") }
 }
 
 fn check_name(name: &str) -> Result<(), Status> {
@@ -564,11 +558,11 @@ mod tests {
     fn versions_and_ages_are_read_from_objects() {
         let meta = |len, modified_ms| Meta { len, version: Version(String::new()), modified_ms, changed_ns: 0 };
         let kept = |name: &str, len| StoredVersion::parse(Name::new(name).unwrap(), meta(len, 0));
-        let name = format!("{}{:010}", versions_prefix("words"), 7);
+        let name = format!("{}{:010}", commit::app_versions("words"), 7);
         let one = kept(&name, 1).unwrap();
         assert_eq!((one.app.as_str(), one.version, one.is_removed()), ("words", 7, false));
         assert!(kept(&name, 0).unwrap().is_removed());
-        for other in ["x/words/7", &versions_prefix("words/x"), &versions_prefix("words")] {
+        for other in ["x/words/7", &commit::app_versions("words/x"), &commit::app_versions("words")] {
             assert!(kept(other.trim_end_matches('/'), 1).is_none(), "{other}");
         }
         // Objects without a modification time are treated as new, and are kept.

@@ -14,6 +14,7 @@ use gristmill_raft::tokio::TokioRuntime;
 use gristmill_raft::{node, verify};
 
 use super::folder::{self, Stage};
+use crate::dates::date;
 use crate::world::World;
 
 /// Why a restore failed.
@@ -60,9 +61,13 @@ pub(crate) async fn begin(data: &Path, wanted: &str, here: &str, world: &World) 
     let name = backup::find(world, wanted).await?;
     let loaded = backup::load(world, &name).await?;
     let mut message = format!("starting a new cluster from backup {name}, with {} commands", loaded.info.applied);
-    let RestoredState { state, term, index, ended } = backup::start_new_cluster(world, loaded).await?;
+    let RestoredState { state, term, index, ended, accounts_ms } = backup::start_new_cluster(world, loaded).await?;
     if ended > 0 {
         message += &format!("; jobs that had ended since the backup: {ended}");
+    }
+    let has_users = state.access().users_after("").next().is_some();
+    if has_users {
+        message += &describe_accounts(accounts_ms);
     }
 
     let cluster = folder::random_id();
@@ -79,6 +84,18 @@ pub(crate) async fn begin(data: &Path, wanted: &str, here: &str, world: &World) 
     folder::record_membership(data, cluster, Stage::Member)?;
     world.note(Note::Trouble { what: message });
     Ok(())
+}
+
+/// Says how current the restored accounts are.
+fn describe_accounts(accounts_ms: Option<u64>) -> String {
+    match accounts_ms {
+        Some(ms) => format!("; users, tokens and keys are as of {} UTC", date(ms)),
+        None => {
+            "; the store has no record of later revocations, so all sessions and tokens have ended. Users, roles and \
+                 passwords are as in the backup: repeat any later changes"
+                .into()
+        }
+    }
 }
 
 /// Closes the log's files, so that a node can open them.

@@ -85,7 +85,12 @@ pub(super) async fn post(visit: &Visit, parts: &[&str], form: Fields) -> Result<
 
 /// Adds a user, or shows the form again with the reason why the name is refused.
 async fn add(visit: &Visit, form: &Fields) -> Result<Response, Status> {
-    let request = api::AddUserRequest { name: form.name.clone(), role: form.role.clone(), ..Default::default() };
+    let request = api::AddUserRequest {
+        name: form.name.clone(),
+        role: form.role.clone(),
+        inherit: form.inherit.is_some(),
+        ..Default::default()
+    };
     let status = match visit.users().add(visit.call.request(request)).await {
         Ok(response) => return Ok(password::redirect_to_page(visit, &form.name, &response.into_inner().password)),
         Err(status) => status,

@@ -62,7 +62,7 @@ impl Node {
     }
 
     /// Like [`Node::start`], but listens at `address` and prefixes the command line with `before`.
-    pub(super) fn start_at(
+    pub(crate) fn start_at(
         folder: &Folder,
         address: &str,
         before: &str,

@@ -4,6 +4,8 @@
 //! resume, because its files may have been deleted. It is archived with the result from its stored history. Streams
 //! fail. All other jobs resume: the files of a job's attempts stay in the store until the job's history is stored.
 //!
+//! The accounts are not rolled back, because that would undo revocations. They come from the newest copy in the store.
+//!
 //! Restoring is not a command, since the new cluster has no log yet, but it uses the same functions as commands do.
 
 use std::collections::BTreeMap;
@@ -14,6 +16,7 @@ use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1::JobStatus;
 
 use super::ApplyContext;
+use crate::control::accounts::Access;
 use crate::control::ids::{Digest, job_of_name};
 use crate::control::job::{Job, JobState};
 use crate::control::jobs::Jobs;
@@ -39,17 +42,7 @@ impl State {
     /// after it.
     pub fn start_new_cluster(&mut self, first: u64, now_ms: u64, ended: &BTreeMap<u64, Ended>) -> u64 {
         self.now_ms = self.now_ms.max(now_ms);
-        let mut cx = ApplyContext {
-            index: first,
-            cluster: self.cluster,
-            level: self.level,
-            now_ms: self.now_ms,
-            principal: SYSTEM.into(),
-            session: 0,
-            from: "".into(),
-            account: false,
-            changes: Vec::new(),
-        };
+        let mut cx = self.restore_context(first);
 
         let workers: Vec<u64> = self.workers.live.keys().copied().collect();
         for incarnation in workers {
@@ -77,6 +70,78 @@ impl State {
     #[doc(hidden)]
     pub fn begin_anew(&mut self, first: u64, now_ms: u64, ended: &BTreeMap<u64, Ended>) -> u64 {
         self.start_new_cluster(first, now_ms, ended)
+    }
+
+    /// A state with only the accounts and the audit log, for [`State::restore_accounts`]. It lacks the private parts of
+    /// the signing keys.
+    #[must_use]
+    pub fn copy_accounts(&self) -> Self {
+        let mut access = self.access.clone();
+        for (kid, key) in &self.access.keys {
+            let public = wire::SigningKeyRecord { secret: Bytes::new(), ..(**key).clone() };
+            access.keys.insert(kid.clone(), Arc::new(public));
+        }
+
+        // Accounts need no higher level, so the copy does not prevent a restore with an earlier release.
+        let level = 1;
+        Self { cluster: self.cluster, level, now_ms: self.now_ms, applied: self.applied, access, ..Self::default() }
+    }
+
+    /// Replaces the accounts of a backup by those of `copy`, if that is newer. Without a copy, nothing shows what was
+    /// revoked after the backup, so all sessions, tokens and signing keys end. If no key is left that can sign,
+    /// `spare_key` replaces them all. Call this before [`State::start_new_cluster`].
+    pub fn restore_accounts(&mut self, copy: Option<Self>, spare_key: Option<wire::SigningKeyRecord>) {
+        match copy {
+            Some(copy) if copy.applied > self.applied => {
+                self.now_ms = self.now_ms.max(copy.now_ms);
+                self.access.replace_with(copy.access);
+            }
+            Some(_) => {}
+            None => self.access.end_sessions_and_keys(),
+        }
+
+        let can_sign = self.access.signing_key().is_some_and(|key| !key.secret.is_empty());
+        if can_sign || self.access.users.is_empty() {
+            return;
+        }
+
+        self.access.keys.clear();
+        let cx = self.restore_context(self.applied);
+        // If this fails, the leader creates a key.
+        let _ = self.access.rotate_keys(&cx, wire::RotateKeys { key: spare_key, at_once: true });
+    }
+
+    fn restore_context(&self, index: u64) -> ApplyContext {
+        ApplyContext {
+            index,
+            cluster: self.cluster,
+            level: self.level,
+            now_ms: self.now_ms,
+            principal: SYSTEM.into(),
+            session: 0,
+            from: "".into(),
+            account: false,
+            changes: Vec::new(),
+        }
+    }
+}
+
+impl Access {
+    /// Takes over newer accounts, and keeps the private parts of the keys that they still have.
+    fn replace_with(&mut self, newer: Self) {
+        let older = std::mem::replace(self, newer);
+        for (kid, old_key) in &older.keys {
+            if let Some(key) = self.keys.get_mut(kid) {
+                Arc::make_mut(key).secret = old_key.secret.clone();
+            }
+        }
+    }
+
+    fn end_sessions_and_keys(&mut self) {
+        self.sessions.clear();
+        self.sessions_of.clear();
+        self.ends.clear();
+        self.keys.clear();
     }
 }
 

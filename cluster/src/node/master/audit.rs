@@ -23,7 +23,7 @@ use crate::control::state::State;
 use crate::node::env::Note;
 use crate::node::objects;
 use crate::node::rpc::{CallError, Method, Net as _};
-use crate::store::{self, Kind};
+use crate::store::{self, Kind, Name};
 
 /// Maximum number of events in one command. An event takes at most 2 KiB, and a command may take at most 1 MiB.
 const MAX_BATCH: usize = 400;
@@ -155,10 +155,8 @@ impl<E: MasterEnv> Audit<'_, E> {
         let file = files.iter().find(|(name, _)| last_event_of(name.as_str()).is_some_and(|last| last >= from));
         let Some((name, _)) = file else { return Ok(batch_from(&state, from)) };
 
-        let bytes = objects::whole(self.env, name.as_str()).await.map_err(unreadable)?;
-        let corrupt = |e| unreadable(store::Error::new(Kind::Corrupt, format!("cannot decode {name}: {e}")));
-        let file = wire::AuditFile::decode(&bytes[..]).map_err(corrupt)?;
-        Ok(file.events.into_iter().filter(|event| event.id >= from).collect())
+        let events = read_file(self.env, name).await.map_err(unreadable)?;
+        Ok(events.into_iter().filter(|event| event.id >= from).collect())
     }
 
     fn record_event(&self, event: api::AuditEvent) {
@@ -218,6 +216,13 @@ impl<E: MasterEnv> Audit<'_, E> {
             Err(e) => self.env.note(Note::Trouble { what: format!("cannot move the audit log to the store: {e}") }),
         }
     }
+}
+
+/// Reads the events in a file of the audit log.
+pub(super) async fn read_file<E: MasterEnv>(env: &E, name: &Name) -> Result<Vec<api::AuditEvent>, store::Error> {
+    let bytes = objects::whole(env, name.as_str()).await?;
+    let corrupt = |e| store::Error::new(Kind::Corrupt, format!("cannot decode {name}: {e}"));
+    Ok(wire::AuditFile::decode(&bytes[..]).map_err(corrupt)?.events)
 }
 
 /// The id of the last event in a file of the audit log. Each file is named after its last event.

@@ -1,12 +1,10 @@
 //! `Cluster.Backup` and `Cluster.Backups`: the leader puts its state into the store. The format of a backup is
 //! described in `node/backup`.
 
-use std::io::Write as _;
 use std::sync::Arc;
 
 use futures_util::FutureExt as _;
 use gristmill_proto::v1 as api;
-use sha2::{Digest as _, Sha256};
 
 use super::audit::Audit;
 use super::consensus::Consensus;
@@ -71,7 +69,7 @@ fn unavailable(e: &dyn std::fmt::Display) -> ApiError {
     refused(Code::Unavailable, format!("cannot take the backup: {e}"), "try again")
 }
 
-/// Writes the whole state to a scratch file, a chunk at a time.
+/// Writes the whole state to a scratch file.
 fn write(
     scratch: &dyn scratch::Scratch,
     file: &str,
@@ -79,23 +77,7 @@ fn write(
     state: &State,
 ) -> Result<Arc<dyn Mapping>, scratch::Error> {
     let mut writer = scratch.create(file)?;
-    let mut digest = Sha256::new();
-    let mut length = 0_u64;
-    let mut add = |bytes: &[u8], digest: &mut Sha256| {
-        digest.update(bytes);
-        writer.write_all(bytes).map_err(scratch::Error::at("write", scratch.place(file)))
-    };
-
-    add(&backup::head(info), &mut digest)?;
-    for chunk in state.snapshot() {
-        length += chunk.len() as u64;
-        add(&chunk, &mut digest)?;
-    }
-
-    add(&length.to_be_bytes(), &mut digest)?;
-    let end = digest.finalize();
-    let written = writer.write_all(&end).and_then(|()| writer.flush());
-    written.map_err(scratch::Error::at("write", scratch.place(file)))?;
+    backup::write(&mut writer, info, state).map_err(scratch::Error::at("write", scratch.place(file)))?;
     drop(writer);
     scratch.map(file)
 }
@@ -117,26 +99,19 @@ impl<E: MasterEnv> Backups<'_, E> {
             return Err(refused(Code::Unavailable, "another backup is in progress", "wait until it has finished"));
         };
 
-        let state = self.consensus.state();
-        let time_ms = self.env.wall_ms();
-        if state.cluster() == 0 {
+        if self.consensus.state().cluster() == 0 {
             return Err(refused(Code::Unavailable, "the cluster is not initialized yet", "try again"));
         }
 
-        let cluster = state.cluster();
-        let applied = state.applied();
-        let mut info = api::BackupInfo {
-            cluster: format!("{cluster:016x}"),
-            applied,
-            time_ms,
-            version: env!("CARGO_PKG_VERSION").into(),
-            feature_level: state.level(),
-            ..Default::default()
-        };
+        // The copy comes first: a change of the accounts is then either in the backup, or finds the copy and updates it.
+        self.consensus.accounts_copy().save_for_backup().await.map_err(|e| unavailable(&e))?;
 
+        let state = self.consensus.state();
+        let cluster = state.cluster();
+        let mut info = backup::describe(&state, self.env.wall_ms());
         let name = match name {
             Some(name) => name.to_string(),
-            None => format!("{}-{applied}", stamp(time_ms)),
+            None => format!("{}-{}", stamp(info.time_ms), info.applied),
         };
         let name = Name::new(format!("{}{name}", backup::folder(cluster))).map_err(|e| unavailable(&e))?;
         self.check_free(&name).await?;

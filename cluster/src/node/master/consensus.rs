@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
+use futures_util::FutureExt as _;
 use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::command::Action;
 use gristmill_proto::internal::v1::reply::Outcome;
 use prost::Message as _;
 
+use super::accounts_copy::{self, AccountsCopy};
 use super::driver::Driver;
 use super::error::{refused, unexpected_reply};
 use super::{ApiError, Code, ELECTION_WAIT, Log, MasterEnv};
@@ -21,11 +23,17 @@ pub(super) struct Consensus<E: MasterEnv> {
     env: E,
     log: Log<E>,
     driver: Arc<Driver<E>>,
+    accounts_copy: AccountsCopy<E>,
 }
 
 impl<E: MasterEnv> Consensus<E> {
     pub(super) fn new(env: E, log: Log<E>, driver: Arc<Driver<E>>) -> Self {
-        Self { env, log, driver }
+        let accounts_copy = AccountsCopy::new(env.clone(), log.clone());
+        Self { env, log, driver, accounts_copy }
+    }
+
+    pub(super) fn accounts_copy(&self) -> &AccountsCopy<E> {
+        &self.accounts_copy
     }
 
     /// Confirms with a quorum that this node is the leader, and brings its in-memory view up to date with every command
@@ -48,24 +56,7 @@ impl<E: MasterEnv> Consensus<E> {
     pub(super) async fn propose(&self, who: &Principal, action: Action) -> Result<Outcome, CallError> {
         use gristmill_raft::Error::{NotLeader, Refused};
 
-        let now_ms = self.env.wall_ms();
-        let level = crate::control::apply::level(&action);
-        let lowest_level = 1;
-        let cluster_level = self.state().level().max(lowest_level);
-        if level > cluster_level {
-            let why = format!("this needs feature level {level}, which the cluster gets once all masters are upgraded");
-            return Err(CallError::Refused(why));
-        }
-
-        let command = wire::Command {
-            now_ms,
-            principal: who.name.to_string(),
-            level,
-            session: who.session,
-            from: who.from.to_string(),
-            account: who.is_account(),
-            action: Some(action),
-        };
+        let command = self.command(who, action)?;
         let reply = match self.log.propose(command.encode_to_vec()).await {
             Ok(reply) => reply,
             Err(NotLeader { leader }) => {
@@ -78,7 +69,44 @@ impl<E: MasterEnv> Consensus<E> {
         self.driver.handle_applied();
 
         let outcome = wire::Reply::decode(reply).ok().and_then(|reply| reply.outcome);
-        outcome.ok_or_else(|| CallError::Unknown("cannot decode the reply to the command".into()))
+        let outcome = outcome.ok_or_else(|| CallError::Unknown("cannot decode the reply to the command".into()))?;
+        if command.action.is_some_and(|action| accounts_copy::is_needed_after(&action, &outcome)) {
+            self.accounts_copy.save_change().boxed().await;
+        }
+        Ok(outcome)
+    }
+
+    /// Applies a command to a clone of the state, and returns that clone. Fails if the state would reject the command.
+    pub(super) fn rehearse(&self, who: &Principal, action: Action) -> Result<State, ApiError> {
+        let command = self.command(who, action)?.encode_to_vec();
+        let mut state = self.state();
+        let applied = state.apply(state.applied() + 1, &command).map_err(|_| unexpected_reply())?;
+        match applied.reply.outcome {
+            Some(Outcome::Refused(refusal)) => Err(refusal.into()),
+            _ => Ok(state),
+        }
+    }
+
+    /// Builds a command. Fails if it needs a higher feature level than the cluster has.
+    fn command(&self, who: &Principal, action: Action) -> Result<wire::Command, CallError> {
+        let now_ms = self.env.wall_ms();
+        let level = crate::control::apply::level(&action);
+        let lowest_level = 1;
+        let cluster_level = self.state().level().max(lowest_level);
+        if level > cluster_level {
+            let why = format!("this needs feature level {level}, which the cluster gets once all masters are upgraded");
+            return Err(CallError::Refused(why));
+        }
+
+        Ok(wire::Command {
+            now_ms,
+            principal: who.name.to_string(),
+            level,
+            session: who.session,
+            from: who.from.to_string(),
+            account: who.is_account(),
+            action: Some(action),
+        })
     }
 
     /// Proposes a command, and fails unless the state accepts it.

@@ -8,6 +8,7 @@ use super::first_user::FirstUser;
 use super::gate::files::FileRights;
 use super::history::History;
 use super::jobs::Jobs;
+use super::leftovers::Leftovers;
 use super::level::FeatureLevel;
 use super::logins::Logins;
 use super::pools::Pools;
@@ -66,12 +67,22 @@ impl<E: MasterEnv> Inner<E> {
             consensus: &self.consensus,
             passwords: &self.passwords,
             gate: &self.gate,
+            leftovers: self.leftovers(),
             audit: self.audit(),
         }
     }
 
     pub(super) fn users(&self) -> Users<'_, E> {
-        Users { consensus: &self.consensus, passwords: &self.passwords, audit: self.audit() }
+        Users {
+            consensus: &self.consensus,
+            passwords: &self.passwords,
+            leftovers: self.leftovers(),
+            audit: self.audit(),
+        }
+    }
+
+    fn leftovers(&self) -> Leftovers<'_, E> {
+        Leftovers { env: &self.env, consensus: &self.consensus, submitters: &self.submitters, audit: self.audit() }
     }
 
     pub(super) fn audit(&self) -> Audit<'_, E> {

@@ -15,6 +15,7 @@ use super::audit::Audit;
 use super::consensus::Consensus;
 use super::error::{refused, unexpected_reply};
 use super::gate::Gate;
+use super::leftovers::Leftovers;
 use super::passwords::{Passwords, check_length, random, wrong_password};
 use super::{ApiError, Code, Log, MasterEnv};
 use crate::auth::password::BYTES;
@@ -29,6 +30,7 @@ pub(super) struct Logins<'n, E: MasterEnv> {
     pub(super) consensus: &'n Consensus<E>,
     pub(super) passwords: &'n Passwords<E>,
     pub(super) gate: &'n Gate<E>,
+    pub(super) leftovers: Leftovers<'n, E>,
     pub(super) audit: Audit<'n, E>,
 }
 
@@ -251,6 +253,7 @@ impl<E: MasterEnv> Logins<'_, E> {
         let user = wire::UserRecord { name: name.clone(), verifier, ..Default::default() };
         let add = wire::AddUser { user: Some(user), registers: true, ..Default::default() };
         let who = Principal { from: from.into(), ..Principal::system() };
+        self.leftovers.check(&who, &add).await?;
         match self.consensus.propose(&who, Action::AddUser(add)).await? {
             Outcome::Refused(refusal) => Err(refusal.into()),
             _ => Ok(api::RegisterResponse {}),

@@ -8,12 +8,14 @@
 //!   status.
 //! - Workers: `workers` serves their polls, and `pools` creates and removes them.
 //! - Accounts: `logins` and `users` manage them, `passwords` checks passwords, `gate` checks tokens, `first_user`
-//!   creates the first account, and `audit` keeps the audit log.
+//!   creates the first account, `leftovers` checks what a new user would own, and `audit` keeps the audit log.
 //! - Operations in the store: `lifecycle` plans, publishes and archives jobs, `inputs` lists their inputs, `resume`
 //!   lets a retry skip finished steps, `accidents` protects an output from an empty result, and `expiry` deletes old objects.
-//! - Operators: `backup` backs up the state, `level` raises the feature level, and `notes` provides log messages.
+//! - Operators: `backup` backs up the state, `accounts_copy` keeps later revocations beside the backups, `level` raises
+//!   the feature level, and `notes` provides log messages.
 
 mod accidents;
+mod accounts_copy;
 mod admission;
 mod audit;
 mod backup;
@@ -29,6 +31,7 @@ mod handlers;
 mod history;
 mod inputs;
 mod jobs;
+mod leftovers;
 mod level;
 mod lifecycle;
 mod logins;
@@ -55,6 +58,7 @@ use gristmill_raft::{Identity, Node};
 pub use error::{ApiError, Code};
 pub use first_user::PasswordFile;
 pub use history::LogReader;
+pub(super) use users::signing_key;
 
 use super::env::Env;
 use super::pods::Pods;
@@ -70,6 +74,7 @@ use driver::Driver;
 use gate::Gate;
 #[cfg(feature = "bench")]
 pub(crate) use gate::tokens::Tokens;
+use leftovers::Submitters;
 use operations::Operations;
 use passwords::Passwords;
 use pools::PublishedPools;
@@ -134,6 +139,7 @@ struct Inner<E: MasterEnv> {
     gate: Gate<E>,
     passwords: Passwords<E>,
     audit_queue: AuditQueue,
+    submitters: Mutex<Submitters>,
     /// Limits concurrent backups.
     backup_permits: Arc<BoundedSemaphore>,
     published_pools: Mutex<PublishedPools>,
@@ -174,6 +180,7 @@ impl<E: MasterEnv> MasterNode<E> {
             gate: Gate::new(env.clone(), log.clone(), changes),
             passwords: Passwords::new(env.clone(), options.accounts.cost),
             audit_queue: AuditQueue::default(),
+            submitters: Mutex::default(),
             backup_permits: BoundedSemaphore::new(max_backups, max_waiting_backups),
             published_pools: Mutex::default(),
             env,
@@ -197,6 +204,9 @@ impl<E: MasterEnv> MasterNode<E> {
 
         let inner = self.inner.clone();
         drop(E::Rt::spawn(async move { inner.first_user().maintain().await }));
+
+        let inner = self.inner.clone();
+        drop(E::Rt::spawn(async move { inner.consensus.accounts_copy().maintain(&inner.stop).await }));
 
         if let Some(pods) = self.inner.options.pods.clone() {
             let inner = self.inner.clone();

@@ -14,6 +14,7 @@ use super::audit::Audit;
 use super::consensus::Consensus;
 use super::error::{refused, unexpected_reply};
 use super::jobs::page_size;
+use super::leftovers::Leftovers;
 use super::passwords::Passwords;
 use super::passwords::random;
 use super::{ApiError, Code, MasterEnv};
@@ -39,7 +40,7 @@ pub(super) fn password_to_set<Rt: AsyncRuntime>(chosen: String) -> (Secret, Stri
 }
 
 /// Generates a key that signs tokens.
-pub(super) fn signing_key<Rt: AsyncRuntime>() -> Result<wire::SigningKeyRecord, ApiError> {
+pub(in crate::node) fn signing_key<Rt: AsyncRuntime>() -> Result<wire::SigningKeyRecord, ApiError> {
     let failed = || refused(Code::Unknown, "cannot create a signing key", "try again");
     let key = SigningKey::new(&random::<Rt, 32>()).ok_or_else(failed)?;
     let kid: String = random::<Rt, 8>().iter().map(|byte| format!("{byte:02x}")).collect();
@@ -92,6 +93,7 @@ fn no_session(id: &str) -> ApiError {
 pub(super) struct Users<'n, E: MasterEnv> {
     pub(super) consensus: &'n Consensus<E>,
     pub(super) passwords: &'n Passwords<E>,
+    pub(super) leftovers: Leftovers<'n, E>,
     pub(super) audit: Audit<'n, E>,
 }
 
@@ -103,6 +105,14 @@ impl<E: MasterEnv> Users<'_, E> {
         request: api::AddUserRequest,
     ) -> Result<api::AddUserResponse, ApiError> {
         self.consensus.confirm().await?;
+        let name = request.name.clone();
+        let may_hand_over = who.rights.has(Right::DataReadAny) && who.rights.has(Right::DataWriteAny);
+        if request.inherit && !may_hand_over {
+            let message = "handing over files, jobs and apps needs the rights data.read.any and data.write.any";
+            let denial = refused(Code::Denied, message, "ask a user who has them");
+            return Err(self.audit.audited(who, "Users/Add", &name, denial));
+        }
+
         let (password, shown) = password_to_set::<E::Rt>(request.password);
         let is_generated = !shown.is_empty();
         let user = wire::UserRecord {
@@ -117,7 +127,14 @@ impl<E: MasterEnv> Users<'_, E> {
         };
 
         let add = wire::AddUser { user: Some(user), ..Default::default() };
+        if !request.inherit {
+            self.leftovers.check(who, &add).await?;
+        }
+
         self.consensus.propose_accepted(who, Action::AddUser(add)).await?;
+        if request.inherit {
+            self.audit.done(who, "Users/Inherit", &name);
+        }
         Ok(api::AddUserResponse { password: shown })
     }
 

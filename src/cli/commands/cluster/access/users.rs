@@ -72,6 +72,9 @@ pub(super) fn command(program: &str) -> Command {
                 .help("Do not require a new password at the first login"),
         )
         .arg(prefix())
+        .arg(Arg::new("inherit").long("inherit").action(ArgAction::SetTrue).help(
+            "Give the user the files that are already below the prefix, and the jobs and apps of an earlier user of this name",
+        ))
         .arg(account());
     let role = Arg::new("role").value_name("ROLE").required(true);
     let set_role = user_command("set-role", "Give a user another role; its sessions and tokens end")
@@ -98,7 +101,7 @@ pub(super) fn command(program: &str) -> Command {
         .subcommand(quota_flags(add).after_help(format!(
             "Examples:\n  {program} user add ann --role user\n  {program} user add ann --role user --jobs 10 --stored 100GiB"
         )))
-        .subcommand(user_command("rm", "Remove a user, but not the user's jobs, files and apps"))
+        .subcommand(user_command("rm", "Remove a user, but not the user's jobs, files and apps; a new user gets them only with --inherit"))
         .subcommand(ls(program))
         .subcommand(user_command("show", "Show a user").arg(output()))
         .subcommand(set_role)
@@ -256,7 +259,7 @@ fn add(program: &str, name: String, matches: &ArgMatches) -> Result<(), Failure>
         quota: if has_quota_flag(matches) { Some(quota(matches, api::Quota::default())) } else { None },
         prefix: text(matches, "prefix"),
         service_account: text(matches, "service-account"),
-        inherit: false,
+        inherit: matches.get_flag("inherit"),
     };
 
     let reply = done(users(matches)?.add(request(user)))?;
