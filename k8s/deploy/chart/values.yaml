@@ -102,8 +102,8 @@ poolDefaults:
   inputCache: 4GiB
   # Whether jobs may run their own programs: never, isolated (without network) or network. Default: never.
   processes: never
-  # Sandbox for these programs, from Landlock and seccomp, which need no privileges. auto: what the node's kernel supports; required:
-  # all of it, which needs Linux 6.12. Default: auto.
+  # Sandbox for these programs, from Landlock and seccomp, which need no privileges. auto: workers start only with both; required: only
+  # with all of the sandbox, which needs Linux 6.12; optional: even without, so that every job can read the store. Default: auto.
   sandbox: auto
   # Maximum that one task of such a program may write (--code-scratch). Default: 2GiB.
   codeScratch: 2GiB

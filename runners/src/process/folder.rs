@@ -261,10 +261,8 @@ impl Files {
         // The scratch folder of a worker may not exist yet.
         fs::create_dir_all(parent).map_err(failed)?;
         let folder = TempFolder::new(parent, "files").map_err(failed)?;
-        if is_sandboxed && rustix::process::geteuid().is_root() {
-            // If this program is root, sandboxed code runs as another user. That user may traverse this folder, but not
-            // list it.
-            fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o711)).map_err(failed)?;
+        if is_sandboxed {
+            crate::sandbox::let_code_enter(folder.path()).map_err(failed)?;
         }
 
         let files = folder.path().join(SHIPPED);

@@ -137,14 +137,21 @@ const IOPRIO_WHO_PROCESS: u64 = 1;
 const SOCKET_TYPE_MASK: u64 = 0xf;
 
 /// The rules that refuse each call. A call with an empty list is always refused.
-fn rules(sandbox: &Sandbox, same_user: bool) -> Result<BTreeMap<i64, Vec<SeccompRule>>, seccompiler::BackendError> {
-    let mut rules: BTreeMap<i64, Vec<SeccompRule>> = REFUSED.iter().map(|call| (*call, Vec::new())).collect();
+type Rules = BTreeMap<i64, Vec<SeccompRule>>;
+
+fn rules(sandbox: &Sandbox, same_user: bool) -> Result<Rules, seccompiler::BackendError> {
+    let mut rules: Rules = REFUSED.iter().map(|call| (*call, Vec::new())).collect();
     rules.insert(libc::SYS_clone, clone_rules()?);
 
     // CUDA does not start without `memfd_create` (NVIDIA/OpenShell, issue 1696), nor without a local socket of the type
     // SOCK_SEQPACKET (snapd's interface `cuda-support`).
     if sandbox.has_devices {
         rules.remove(&libc::SYS_memfd_create);
+    }
+
+    // Landlock does not cover watches, which report the names of the files in any folder.
+    if sandbox.hidden.is_some() {
+        rules.insert(libc::SYS_inotify_add_watch, Vec::new());
     }
 
     rules.insert(libc::SYS_socket, socket_rules(sandbox)?);
@@ -165,12 +172,6 @@ fn rules(sandbox: &Sandbox, same_user: bool) -> Result<BTreeMap<i64, Vec<Seccomp
         }
 
         rules.insert(libc::SYS_ioprio_set, other_target_rules(IOPRIO_WHO_PROCESS)?);
-    }
-
-    #[cfg(target_arch = "x86_64")]
-    {
-        let x32_rules: Vec<_> = rules.iter().map(|(call, rules)| (call | X32_SYSCALL_BIT, rules.clone())).collect();
-        rules.extend(x32_rules);
     }
     Ok(rules)
 }
@@ -234,6 +235,26 @@ fn socket_type_rules() -> Result<Vec<SeccompRule>, seccompiler::BackendError> {
     Ok(rules)
 }
 
+/// Refuses the calls that truncate a file without opening it for writing.
+fn truncation_rules() -> Result<Rules, seccompiler::BackendError> {
+    let calls_with_flags = [
+        #[cfg(target_arch = "x86_64")]
+        (libc::SYS_open, 1),
+        (libc::SYS_openat, 2),
+    ];
+    let mask = (libc::O_TRUNC | libc::O_ACCMODE) as u64;
+
+    let mut rules = Rules::from([(libc::SYS_truncate, Vec::new())]);
+    for (call, argument) in calls_with_flags {
+        // The mode with both bits set opens a file for neither reading nor writing.
+        for mode in [libc::O_RDONLY, libc::O_ACCMODE] {
+            let truncates = condition(argument, SeccompCmpOp::MaskedEq(mask), (libc::O_TRUNC | mode) as u64)?;
+            rules.entry(call).or_default().push(SeccompRule::new(vec![truncates])?);
+        }
+    }
+    Ok(rules)
+}
+
 /// Whether calls can be filtered on this machine.
 pub(crate) fn supported() -> bool {
     TargetArch::try_from(std::env::consts::ARCH).is_ok() && rustix::thread::secure_computing_mode().is_ok()
@@ -242,24 +263,44 @@ pub(crate) fn supported() -> bool {
 /// Filters the system calls of this thread and of all threads and processes that it starts. `same_user` says whether
 /// the code runs as the user who started it.
 pub(crate) fn restrict(sandbox: &Sandbox, same_user: bool) -> Result<(), String> {
+    apply(rules(sandbox, same_user).map_err(failed)?, libc::EPERM)?;
+
+    // A filter cannot inspect the flags of `clone3`, because they are behind a pointer. Make the call fail with ENOSYS,
+    // so that programs fall back to `clone`.
+    apply(Rules::from([(libc::SYS_clone3, Vec::new())]), libc::ENOSYS)
+}
+
+/// Lets code truncate only the files that it may open for writing. Landlock does so itself from ABI 3 on.
+pub(super) fn restrict_truncation() -> Result<(), String> {
+    apply(truncation_rules().map_err(failed)?, libc::EPERM)?;
+
+    // The flags of `openat2` are behind a pointer too.
+    apply(Rules::from([(libc::SYS_openat2, Vec::new())]), libc::ENOSYS)
+}
+
+/// Makes the calls that match `rules` fail with `errno`, if calls can be filtered on this machine.
+fn apply(rules: Rules, errno: i32) -> Result<(), String> {
     if !supported() {
         return Ok(());
     }
 
-    let failed = |e: &dyn std::fmt::Display| format!("seccomp: {e}");
-    let arch = TargetArch::try_from(std::env::consts::ARCH).map_err(|e| failed(&e))?;
-    let refused = rules(sandbox, same_user).map_err(|e| failed(&e))?;
+    #[cfg(target_arch = "x86_64")]
+    let rules = with_x32_calls(rules);
+    let arch = TargetArch::try_from(std::env::consts::ARCH).map_err(failed)?;
+    let filter = SeccompFilter::new(rules, SeccompAction::Allow, SeccompAction::Errno(errno as u32), arch);
+    let program: seccompiler::BpfProgram = filter.and_then(TryInto::try_into).map_err(failed)?;
+    seccompiler::apply_filter(&program).map_err(failed)
+}
 
-    // A filter cannot inspect the flags of `clone3`, because they are behind a pointer. Make the call fail with ENOSYS,
-    // so that programs fall back to `clone`.
-    let unknown = BTreeMap::from([(libc::SYS_clone3, Vec::new())]);
-    for (rules, errno) in [(refused, libc::EPERM), (unknown, libc::ENOSYS)] {
-        let refusal = SeccompAction::Errno(errno as u32);
-        let filter = SeccompFilter::new(rules, SeccompAction::Allow, refusal, arch);
-        let program: seccompiler::BpfProgram = filter.and_then(TryInto::try_into).map_err(|e| failed(&e))?;
-        seccompiler::apply_filter(&program).map_err(|e| failed(&e))?;
-    }
-    Ok(())
+#[cfg(target_arch = "x86_64")]
+fn with_x32_calls(mut rules: Rules) -> Rules {
+    let x32_rules: Vec<_> = rules.iter().map(|(call, rules)| (call | X32_SYSCALL_BIT, rules.clone())).collect();
+    rules.extend(x32_rules);
+    rules
+}
+
+fn failed(error: impl std::fmt::Display) -> String {
+    format!("seccomp: {error}")
 }
 
 #[cfg(test)]

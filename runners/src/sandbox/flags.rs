@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use gristmill_engine::error::Advice;
 use gristmill_engine::registry::Files;
 
-use super::{Limits, Sandbox};
+use super::hidden::{self, Hidden};
+use super::{Limits, Sandbox, calls, paths};
 use gristmill_engine::mem::limit;
 use gristmill_engine::sizes::Size;
 
@@ -58,6 +59,9 @@ pub(crate) struct SandboxFlags {
     /// See [`Policy::shared_scratch`].
     #[arg(skip)]
     pub(crate) shared_scratch: Option<u64>,
+    /// The paths that the worker keeps from the code.
+    #[arg(skip)]
+    pub(crate) hidden: Option<Hidden>,
 }
 
 /// A worker's policy: the permissions and limits of the user code in cluster jobs.
@@ -69,6 +73,8 @@ pub struct Policy {
     pub network: bool,
     /// Files and folders that code may read in addition to its own and the system's.
     pub readable: Vec<PathBuf>,
+    /// Absolute paths that code must never read: the node's folder, the store, keys and secrets.
+    pub private: Vec<PathBuf>,
     /// Devices that code may use, such as those of a GPU.
     pub devices: Vec<PathBuf>,
     /// Bytes of memory for a task's code: both the default and the maximum that a job can request.
@@ -80,25 +86,37 @@ pub struct Policy {
 }
 
 impl Policy {
-    /// Checks that the code of jobs cannot read a file.
-    ///
-    /// # Errors
-    /// Fails if jobs could read the file. The message gives the reason and any remedy.
-    pub fn hides(&self, file: &Path) -> Result<(), String> {
-        if !super::restricts_files() {
-            return Err("all jobs could read it, because this kernel has no Landlock".into());
-        }
-
-        let mut readable = super::needed(&[], |name| std::env::var(name).ok());
-        readable.extend_from_slice(&self.readable);
-        let sandbox = Sandbox { readable, has_devices: !self.devices.is_empty(), ..Sandbox::default() };
-
-        let is_readable = file.canonicalize().is_ok_and(|file| sandbox.can_read(&file));
-        if is_readable {
-            return Err("the sandbox lets all jobs read its folder; move it, for example below /etc or /run".into());
-        }
-        Ok(())
+    /// The readable folder that contains the absolute path `private`, if the sandbox cannot hide the path in it.
+    /// Programs list the folders that the administrator gives to them, so these cannot have gaps.
+    pub fn folder_that_exposes(&self, private: &Path) -> Option<PathBuf> {
+        let real_paths = hidden::real_paths(&[private.into()]);
+        self.shared().into_iter().find(|shared| real_paths.iter().any(|path| path.starts_with(shared)))
     }
+
+    /// The real paths that the administrator has given to all jobs.
+    fn shared(&self) -> Vec<PathBuf> {
+        let mut shared = paths::inherited_libraries();
+        shared.extend(self.readable.iter().filter_map(|path| path.canonicalize().ok()));
+        if !self.devices.is_empty() {
+            shared.extend(Path::new(paths::SHARED_MEMORY).canonicalize());
+        }
+        shared
+    }
+
+    fn hidden(&self) -> Hidden {
+        let mut private = self.private.clone();
+        // The compiled WebAssembly apps of all users.
+        private.extend(crate::cache::folder("wasm").filter(|cache| cache.exists()));
+        Hidden { private, shared: self.shared() }
+    }
+}
+
+/// The kernel's feature without which a sandbox cannot keep one user's job from the data of others, if it is missing.
+pub fn missing_isolation() -> Option<&'static str> {
+    if !super::restricts_files() {
+        return Some("Landlock");
+    }
+    if calls::supported() { None } else { Some("seccomp") }
 }
 
 /// Whether there is a sandbox.
@@ -149,6 +167,7 @@ impl SandboxFlags {
         }
 
         self.shared_scratch = policy.shared_scratch;
+        self.hidden = Some(policy.hidden());
         self.sandbox_read.clone_from(&policy.readable);
         self.sandbox_write.clone_from(&policy.devices);
         Ok(self)
@@ -211,6 +230,7 @@ impl SandboxFlags {
             // On a worker, `sandbox_write` holds only the devices of the policy.
             has_devices: self.foreign && !self.sandbox_write.is_empty(),
             is_local: !self.foreign,
+            hidden: self.hidden.clone(),
         })
     }
 

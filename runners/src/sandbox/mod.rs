@@ -1,35 +1,38 @@
 //! The sandbox of user code: which files, system calls and capabilities it may use, and how much of each resource.
 //!
 //! `Sandbox` lists these rights. `Sandbox::enter` applies them irreversibly to the calling thread, and to all threads
-//! and processes that it starts. `paths` lists the files that interpreters need to read, `calls` lists the refused
-//! system calls, and `flags` has the user's settings. `process::supervisor` starts, watches and kills the code. It also
-//! enforces the limits that the kernel cannot: the total memory of a process and its children, and the size of a
-//! folder.
+//! and processes that it starts. `paths` lists the files that interpreters need to read, `hidden` takes a worker's
+//! private files out of them, `calls` lists the refused system calls, and `flags` has the user's settings.
+//! `process::supervisor` starts, watches and kills the code. It also enforces the limits that the kernel cannot: the
+//! total memory of a process and its children, and the size of a folder.
 //!
 //! The sandbox needs no privileges. If this program runs as root, the code runs under a separate user id, which owns
 //! only its folder and can read only the files that Landlock permits. If the kernel lacks one of the mechanisms, the
-//! others still apply, and `missing` reports the gap.
+//! others still apply, and `missing` reports the gap. A worker does not start without Landlock and seccomp.
 //!
 //! Sources: the kernel's `Documentation/userspace-api/landlock.rst` and `seccomp_filter.rst`; capabilities(7).
 
 mod calls;
 pub mod flags;
+mod hidden;
 mod paths;
 
-use std::fs::Metadata;
+use std::collections::BTreeSet;
+use std::fs::{Metadata, Permissions};
 use std::io;
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use landlock::{
     ABI, Access, AccessFs, AccessNet, BitFlags, LandlockStatus, PathBeneath, PathFd, Ruleset, RulesetAttr,
-    RulesetCreatedAttr, RulesetStatus, Scope,
+    RulesetCreatedAttr, Scope,
 };
-use rustix::process::{Gid, Resource, Rlimit, Uid};
+use rustix::process::{DumpableBehavior, Gid, Resource, Rlimit, Uid};
 use rustix::thread::{CapabilitiesSecureBits, CapabilitySet, CapabilitySets};
 use serde::{Deserialize, Serialize};
 
+use hidden::Hidden;
 pub(crate) use paths::{SYSTEM, needed};
 
 /// The newest Landlock ABI that we use. On kernels with an older ABI, the sandbox restricts less.
@@ -37,6 +40,8 @@ const LANDLOCK: ABI = ABI::V6;
 /// Base of the user ids that code runs under if this program is root. A process id is added to it. These ids are above
 /// the ranges for people, services and containers (systemd's `UIDS-GIDS.md`).
 const FIRST_UID: u32 = 1_900_000_000;
+/// The group of all those users. It may enter the folders of jobs, which other accounts may not.
+const CODE_GID: u32 = FIRST_UID;
 /// Maximum number of files that a process may have open.
 const OPEN_FILES: u64 = 1024;
 /// Headroom of the kernel's limit on processes and threads above the task's own limit.
@@ -59,7 +64,12 @@ pub(crate) struct Sandbox {
     /// Whether the user who runs this program has also brought the code. Never set on a worker.
     #[serde(default)]
     pub(crate) is_local: bool,
+    /// The paths that a worker keeps from the code, even in readable folders. `None` outside of workers.
+    pub(crate) hidden: Option<Hidden>,
 }
+
+/// A path, and the access that Landlock grants to everything below it.
+type Grant = (PathBuf, BitFlags<AccessFs>);
 
 /// Limits of the resources that user code may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -159,6 +169,15 @@ impl Identity {
     }
 }
 
+/// Lets code enter a private folder, but not list it, if this program is root and the code runs as a separate user.
+pub(crate) fn let_code_enter(folder: &Path) -> io::Result<()> {
+    // If root cannot give the folder away, it cannot run code as a separate user either.
+    if !rustix::process::geteuid().is_root() || std::os::unix::fs::chown(folder, None, Some(CODE_GID)).is_err() {
+        return Ok(());
+    }
+    std::fs::set_permissions(folder, Permissions::from_mode(0o710))
+}
+
 /// Whether a line of an id map (user_namespaces(7)) contains an id.
 fn map_contains(line: &str, id: u32) -> bool {
     let mut numbers = line.split_ascii_whitespace().filter_map(|number| number.parse::<u64>().ok());
@@ -173,6 +192,14 @@ fn map_contains(line: &str, id: u32) -> bool {
 impl Sandbox {
     /// Puts the calling thread into the sandbox, with all threads and processes that it starts from then on.
     pub(crate) fn enter(&self, identity: Identity) -> Result<(), String> {
+        // List the grants first: a separate user may be unable to see which paths are hidden.
+        let grants = self.grants(identity);
+        if self.has_devices {
+            // The code may write in `/proc`, but must not reach this process's memory through the calling thread.
+            rustix::process::set_dumpable_behavior(DumpableBehavior::NotDumpable)
+                .map_err(|e| format!("cannot protect the supervisor's memory: {e}"))?;
+        }
+
         if let Identity::Own(id) = identity {
             // The new user keeps root's access to files. Landlock restricts that access below.
             become_user(id, self.access_to_files()).map_err(|e| format!("cannot drop the rights of root: {e}"))?;
@@ -183,9 +210,14 @@ impl Sandbox {
         }
 
         rustix::thread::set_no_new_privs(true).map_err(|e| format!("no_new_privs: {e}"))?;
-        self.restrict_files().map_err(|e| format!("Landlock: {e}"))?;
+        let abi = self.restrict_files(&grants).map_err(|e| format!("Landlock: {e}"))?;
         let same_user = identity == Identity::Same;
-        calls::restrict(self, same_user)
+        let may_truncate_others = same_user && abi < ABI::V3;
+        calls::restrict(self, same_user)?;
+        if may_truncate_others && self.hidden.is_some() {
+            calls::restrict_truncation()?;
+        }
+        Ok(())
     }
 
     /// The capability with which a separate user reaches the readable paths.
@@ -201,12 +233,9 @@ impl Sandbox {
         CapabilitySet::DAC_READ_SEARCH
     }
 
-    /// Whether the code may read `path`, which must be canonical.
+    /// Whether the code of a local job may read `path`, which must be canonical.
     pub(crate) fn can_read(&self, path: &Path) -> bool {
         let mut allowed_paths = to_paths(paths::SYSTEM);
-        if self.has_devices {
-            allowed_paths.extend(to_paths(paths::DRIVER_PATHS));
-        }
         allowed_paths.extend(paths::readable_in_etc());
         allowed_paths.extend_from_slice(&self.readable);
 
@@ -214,19 +243,13 @@ impl Sandbox {
         real_paths.any(|allowed| path.starts_with(allowed))
     }
 
-    fn restrict_files(&self) -> Result<RulesetStatus, landlock::RulesetError> {
+    /// The paths that the code may use, without the hidden ones.
+    fn grants(&self, identity: Identity) -> Vec<Grant> {
         let read = AccessFs::from_read(LANDLOCK);
         let write = AccessFs::from_all(LANDLOCK) & !(AccessFs::MakeChar | AccessFs::MakeBlock);
         let device = AccessFs::ReadFile | AccessFs::WriteFile | AccessFs::Truncate | AccessFs::IoctlDev;
 
-        let mut rules = Ruleset::default().handle_access(AccessFs::from_all(LANDLOCK))?;
-        rules = rules.scope(Scope::from_all(LANDLOCK))?;
-        if !self.network {
-            rules = rules.handle_access(AccessNet::from_all(LANDLOCK))?;
-        }
-
-        let mut rules = rules.create()?;
-        let mut grants = vec![
+        let mut roots = vec![
             (to_paths(paths::SYSTEM), read),
             (to_paths(paths::DEVICES), device),
             (paths::readable_in_etc(), read),
@@ -237,23 +260,40 @@ impl Sandbox {
 
         // Do not make /proc writable for code that runs as root. Root owns the kernel's settings there, and could
         // change them even without capabilities.
-        let may_write_proc = !rustix::process::geteuid().is_root();
+        let runs_as_root = identity == Identity::Same && rustix::process::geteuid().is_root();
         if self.has_devices {
-            grants.push((to_paths(paths::DRIVER_PATHS), read));
-            grants.push((vec![paths::SHARED_MEMORY.into()], write));
-            if may_write_proc {
+            roots.push((to_paths(paths::DRIVER_PATHS), read));
+            roots.push((vec![paths::SHARED_MEMORY.into()], write));
+            if !runs_as_root {
                 // CUDA writes /proc/self/task/N/comm. That file does not exist yet, so the rule must cover all of
                 // /proc.
-                grants.push((vec!["/proc".into()], AccessFs::WriteFile | AccessFs::Truncate));
+                roots.push((vec!["/proc".into()], AccessFs::WriteFile | AccessFs::Truncate));
             }
         }
 
-        for (paths, access) in grants {
-            for path in paths {
-                rules = rules.add_rules(beneath(&path, access))?;
+        let hidden = self.hidden.as_ref().map_or_else(BTreeSet::new, |hidden| hidden.find(&self.readable));
+        let mut grants = Vec::new();
+        for (paths, access) in roots {
+            for real_path in paths.iter().filter_map(|path| path.canonicalize().ok()) {
+                let parts = hidden::around(real_path, &hidden);
+                grants.extend(parts.whole.into_iter().map(|path| (path, access)));
+                grants.extend(parts.listable.into_iter().map(|folder| (folder, AccessFs::ReadDir.into())));
             }
         }
-        Ok(rules.restrict_self()?.ruleset)
+        grants
+    }
+
+    /// Restricts the calling thread to `grants`. Returns the kernel's Landlock ABI.
+    fn restrict_files(&self, grants: &[Grant]) -> Result<ABI, landlock::RulesetError> {
+        let mut rules = Ruleset::default().handle_access(AccessFs::from_all(LANDLOCK))?;
+        rules = rules.scope(Scope::from_all(LANDLOCK))?;
+        if !self.network {
+            rules = rules.handle_access(AccessNet::from_all(LANDLOCK))?;
+        }
+
+        let path_rules = grants.iter().filter_map(|(path, access)| beneath(path, *access));
+        let status = rules.create()?.add_rules(path_rules)?.restrict_self()?;
+        Ok(abi_of(status.landlock))
     }
 }
 
@@ -281,7 +321,7 @@ fn become_user(id: u32, kept: CapabilitySet) -> rustix::io::Result<()> {
     use rustix::thread;
     let bits = CapabilitiesSecureBits::NO_ROOT | CapabilitiesSecureBits::NO_SETUID_FIXUP;
     thread::set_capabilities_secure_bits(bits)?;
-    thread::set_thread_groups(&[])?;
+    thread::set_thread_groups(&[Gid::from_raw(CODE_GID)])?;
     let gid = Gid::from_raw(id);
     thread::set_thread_res_gid(gid, gid, gid)?;
     let uid = Uid::from_raw(id);
@@ -316,7 +356,11 @@ fn landlock_abi() -> ABI {
 
     let outcome = std::thread::spawn(probe).join();
     let Ok(Ok(status)) = outcome else { return ABI::Unsupported };
-    match status.landlock {
+    abi_of(status.landlock)
+}
+
+fn abi_of(status: LandlockStatus) -> ABI {
+    match status {
         LandlockStatus::Available { effective_abi, .. } => effective_abi,
         _ => ABI::Unsupported,
     }

@@ -164,6 +164,11 @@ pub(crate) fn needed(words: &[String], variable: impl Fn(&str) -> Option<String>
     resolved
 }
 
+/// The real paths of the folders that this process's variables of `LIBRARY_VARIABLES` make readable.
+pub(super) fn inherited_libraries() -> Vec<PathBuf> {
+    needed(&[], |name| if name == "PATH" { None } else { std::env::var(name).ok() })
+}
+
 /// The real path of the first file named `program` in the folders of `search_path`.
 fn find_program(program: &str, search_path: &str) -> Option<PathBuf> {
     let mut candidates = std::env::split_paths(search_path).map(|folder| folder.join(program));

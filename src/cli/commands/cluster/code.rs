@@ -1,6 +1,6 @@
 //! User code on a cluster. A worker's flags determine whether it runs users' programs, and what those programs may do.
-//! The sandbox itself is in `gristmill_code`. `make_portable` makes a submission independent of files that exist only
-//! on the user's machine.
+//! The sandbox itself is in `gristmill_code`, and `isolation` lists what it must hide. `make_portable` makes a submission
+//! independent of files that exist only on the user's machine.
 
 use clap::{ArgMatches, Command};
 #[cfg(feature = "scripts")]
@@ -8,10 +8,12 @@ use gristmill_code::{python, streaming, streaming::mrjob};
 use gristmill_engine::registry::Entry;
 use gristmill_proto::v1 as api;
 
+#[cfg(feature = "scripts")]
+use super::isolation::{self, Isolation};
 use crate::cli::client::ClusterArgs;
 use crate::cli::output::Failure;
 #[cfg(feature = "scripts")]
-use gristmill_code::sandbox::flags::{Policy, SandboxMode};
+use gristmill_code::sandbox::flags::Policy;
 use gristmill_engine::mem::limit;
 use gristmill_engine::sizes::Size;
 use gristmill_server::boot::WorkerPart;
@@ -29,11 +31,11 @@ struct CodeFlags {
     #[cfg(feature = "scripts")]
     #[arg(long, value_name = "WHICH", default_value = "never", help_heading = HEADING)]
     processes: Processes,
-    /// auto: use as much of the sandbox as this system supports; required: run programs of jobs only in a complete
-    /// sandbox
+    /// What the kernel must support for programs of jobs; auto: Landlock and seccomp; required: the complete sandbox;
+    /// optional: nothing, although without Landlock every job can read and change the store and this node's keys
     #[cfg(feature = "scripts")]
-    #[arg(long, value_name = "WHEN", default_value = "auto", value_parser = ["auto", "required"], help_heading = HEADING)]
-    sandbox: String,
+    #[arg(long, value_name = "WHEN", default_value = "auto", help_heading = HEADING)]
+    sandbox: Isolation,
     /// File or folder that programs of jobs may read, besides their own and the system's; may be given several times
     #[cfg(feature = "scripts")]
     #[arg(long, value_name = "PATH", help_heading = HEADING)]
@@ -93,9 +95,10 @@ pub(super) fn worker_apps(
     let shared_scratch = part.scratch.map(|total| total / 4 * 3);
     #[cfg(feature = "scripts")]
     let policy = Policy {
-        required: flags.sandbox == "required",
+        required: flags.sandbox == Isolation::Required,
         network: flags.processes == Processes::Network,
         readable: flags.sandbox_read.clone(),
+        private: isolation::private_paths(matches).into_iter().map(|private| private.path).collect(),
         memory,
         devices: all_devices(&flags.sandbox_device)?,
         scratch: flags.code_scratch.0.min(shared_scratch.unwrap_or(u64::MAX)),
@@ -113,16 +116,8 @@ pub(super) fn worker_apps(
     }
 
     #[cfg(feature = "scripts")]
-    if flags.processes != Processes::Never && policy.required {
-        // Report a missing sandbox when the worker starts, not for each job.
-        gristmill_code::sandbox::flags::check(SandboxMode::Required).map_err(Failure::Usage)?;
-    }
-
-    #[cfg(feature = "scripts")]
     if flags.processes != Processes::Never {
-        for file in super::nodes::job_secrets::provided(matches).filter_map(|secret| secret.file.as_ref()) {
-            policy.hides(file).map_err(|why| Failure::Usage(format!("--secret {}: {why}", file.display())))?;
-        }
+        isolation::check(flags.sandbox, &policy, matches)?;
     }
 
     let chosen = entries.iter().filter_map(|entry| match entry.name() {

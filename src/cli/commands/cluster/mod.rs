@@ -12,6 +12,8 @@ mod debug;
 #[cfg(feature = "scripts")]
 mod environments;
 mod history;
+#[cfg(feature = "scripts")]
+mod isolation;
 #[cfg(feature = "kubernetes")]
 mod k8s;
 mod nodes;
