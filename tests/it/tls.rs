@@ -3,8 +3,10 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
+use std::sync::Arc;
 use std::time::Duration;
 
+use gristmill::client::Options;
 use gristmill::cluster::net::channels::{Channels, Lane};
 use gristmill::cluster::net::connector::Connector;
 use gristmill::cluster::net::wire::Wire;
@@ -19,10 +21,15 @@ use node::peer_client::PeerClient;
 use node::segments_client::SegmentsClient;
 use node::workers_client::WorkersClient;
 use rustix::process::Signal;
+use tokio::net::{TcpListener, TcpStream};
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::pki_types::pem::PemObject as _;
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_rustls::rustls::{ServerConfig, crypto};
 use tonic::Status;
 use tonic::transport::Channel;
 
-use crate::cluster::nodes::{logged_in, users};
+use crate::cluster::nodes::{Node, logged_in, users};
 use crate::process::Process;
 use crate::program::{COUNTS, Folder, PATIENCE, TEXT, until};
 
@@ -43,13 +50,13 @@ fn start(folder: &Folder, role: &str, arguments: &str) -> (Process, String) {
     (node, at)
 }
 
-/// A connection of a client with this certificate, or without one.
-fn channel(folder: &Folder, at: &str, name: Option<&str>) -> Channel {
+/// A connection to a node with the role `server`, of a client with this certificate, or without one.
+fn channel(folder: &Folder, at: &str, server: Roles, name: Option<&str>) -> Channel {
     let path = |name: String| folder.path().join("certs").join(name);
     let own = name.map(|name| (path(format!("{name}.pem")), path(format!("{name}-key.pem"))));
     let files = Files { authority: path("ca.pem".into()), own, roles: Roles::NONE };
     let wire = Wire::Tls(Tls::load(&files).unwrap());
-    let connector = Connector { wire, connect_within: PATIENCE, ..Connector::new(Duration::from_secs(10)) };
+    let connector = Connector { wire, server, connect_within: PATIENCE, ..Connector::new(Duration::from_secs(10)) };
     Channels::new(connector).to(at, Lane::Calls).unwrap()
 }
 
@@ -63,8 +70,8 @@ fn passes<T>(answer: Result<T, Status>) -> bool {
 
 /// The services that accept a caller with this certificate.
 async fn accepting(folder: &Folder, (master, worker): (&str, &str), name: Option<&str>) -> Vec<&'static str> {
-    let to = channel(folder, master, name);
-    let beside = channel(folder, worker, name);
+    let to = channel(folder, master, Roles::MASTER, name);
+    let beside = channel(folder, worker, Roles::WORKER, name);
     let answers = [
         ("peer", passes(PeerClient::new(to.clone()).call(node::Frame::default()).await)),
         ("admin", passes(AdminClient::new(to.clone()).status(node::StatusRequest {}).await)),
@@ -138,6 +145,105 @@ async fn nodes_accept_calls_according_to_the_role_of_the_caller() {
     }
 }
 
+/// Adds TLS with the certificate `name` to the plain server at `behind`. Returns the proxy's address.
+async fn proxy(folder: &Folder, name: &str, behind: &str) -> String {
+    let certificate = CertificateDer::from_pem_file(folder.path().join(format!("{name}.pem"))).unwrap();
+    let key = PrivateKeyDer::from_pem_file(folder.path().join(format!("{name}-key.pem"))).unwrap();
+    #[allow(deprecated, reason = "the program uses the same provider")]
+    let builder = ServerConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()));
+    let builder = builder.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
+    let mut config = builder.with_single_cert(vec![certificate], key).unwrap();
+    config.alpn_protocols = vec![b"h2".to_vec()];
+    let acceptor = TlsAcceptor::from(Arc::new(config));
+
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let behind = behind.to_string();
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let handshake = acceptor.accept(stream);
+            let server = TcpStream::connect(behind.clone());
+            tokio::spawn(async move { tokio::io::copy_bidirectional(&mut handshake.await?, &mut server.await?).await });
+        }
+    });
+    address
+}
+
+/// Writes `NAME.pem`, a certificate for this machine with these URIs, and its key. `issuer` signs it.
+fn issue(folder: &Folder, name: &str, uris: &[&str], issuer: &rcgen::Issuer<'_, rcgen::KeyPair>) {
+    let mut params = rcgen::CertificateParams::new(["127.0.0.1".to_string()]).unwrap();
+    params.subject_alt_names.extend(uris.iter().map(|uri| rcgen::SanType::URI((*uri).try_into().unwrap())));
+    let key = rcgen::KeyPair::generate().unwrap();
+    folder.file(&format!("{name}.pem"), params.signed_by(&key, issuer).unwrap().pem());
+    folder.file(&format!("{name}-key.pem"), key.serialize_pem());
+}
+
+fn authority_named(name: &str) -> rcgen::CertificateParams {
+    let mut params = rcgen::CertificateParams::default();
+    params.distinguished_name.push(rcgen::DnType::CommonName, name);
+    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    params
+}
+
+/// Writes the certificates of `certs init` and of another authority, and `both/ca.pem`, which trusts the two.
+fn certificates_of_two_authorities(folder: &Folder) {
+    folder.out("certs init certs --name gristmill.example.com");
+    let own = CertificateDer::from_pem_slice(folder.read("certs/ca.pem").as_bytes()).unwrap();
+    let own_name = gristmill::cluster::tls::x509::Certificate::read(&own).unwrap().common_name;
+    let own_key = rcgen::KeyPair::from_pem(&folder.read("certs/ca-key.pem")).unwrap();
+    issue(folder, "certs/plain", &[], &rcgen::Issuer::new(authority_named(&own_name), own_key));
+
+    let params = authority_named("Example Trust");
+    let key = rcgen::KeyPair::generate().unwrap();
+    folder.file("both/ca.pem", folder.read("certs/ca.pem") + &params.self_signed(&key).unwrap().pem());
+    let other = rcgen::Issuer::new(params, key);
+    issue(folder, "other/ingress", &[], &other);
+    issue(folder, "other/master", &["gristmill://master"], &other);
+    issue(folder, "other/worker", &["gristmill://worker"], &other);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_masters_certificate_or_that_of_an_ingress_passes_for_a_master() {
+    let folder = Folder::new();
+    certificates_of_two_authorities(&folder);
+    let master = Node::start(&folder, "master", "m", "");
+
+    for (name, is_accepted) in [
+        ("certs/master", true),
+        ("certs/node", true),
+        ("certs/worker", false),
+        ("certs/plain", false),
+        ("other/master", true),
+        ("other/worker", false),
+        ("other/ingress", true),
+    ] {
+        let at = proxy(&folder, name, &master.address).await;
+        let expected =
+            if is_accepted { "WORKER" } else { "is not a master: the server's certificate lacks the role master" };
+        // On a busy machine the handshake may exceed its time limit, so the command is repeated.
+        until(&format!("'{expected}' from {name}"), || {
+            let done = folder.run(&format!("workers --at https://{at} --tls-ca both/ca.pem"));
+            assert!(is_accepted || done.code == Some(1), "{name}: {done:?}");
+            (done.out + &done.err).contains(expected)
+        });
+    }
+
+    let as_worker = proxy(&folder, "certs/worker", &master.address).await;
+    let client = Options::at(&as_worker).tls_ca(folder.path().join("both/ca.pem")).wait(Duration::ZERO);
+    let refusal = client.connect().await.unwrap().login("admin", "a password").await.unwrap_err().to_string();
+    assert!(refusal.contains("lacks the role master; its roles: worker"), "{refusal}");
+
+    // Nodes accept no proxy either.
+    let as_ingress = proxy(&folder, "other/ingress", &master.address).await;
+    for (role, flag, at) in
+        [("worker", "--masters", &as_worker), ("worker", "--masters", &as_ingress), ("master", "--join", &as_worker)]
+    {
+        let tls = flags("both", "certs", role);
+        let arguments = format!("{role} --data {role} --store store --listen 127.0.0.1:0 {flag} {at} {tls}");
+        Process::start(&folder, role, &arguments).says("the server's certificate lacks the role master");
+    }
+}
+
 /// Whether the node answers a client that trusts only this authority.
 fn is_answered(folder: &Folder, at: &str, authority: &str) -> bool {
     folder.run(&format!("raft members --timeout 5 --at {at} {}", flags(authority, authority, "master"))).code == Some(0)
@@ -159,7 +265,7 @@ async fn nodes_reload_certificates_at_runtime() {
     };
     take("certs");
     let (mut master, at) = start(&folder, "master", &flags("now", "now", "master"));
-    let mut before = MastersClient::new(channel(&folder, &at, Some("master")));
+    let mut before = MastersClient::new(channel(&folder, &at, Roles::MASTER, Some("master")));
     before.level(node::LevelRequest {}).await.unwrap();
     until("the node to answer", || is_answered(&folder, &at, "certs"));
     assert!(!is_answered(&folder, &at, "new"));

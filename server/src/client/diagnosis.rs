@@ -8,6 +8,7 @@ use tokio_rustls::rustls::{CertificateError, Error as TlsError};
 
 use crate::net::connector::Connector;
 use crate::net::wire::{Plain, Wire};
+use crate::tls::roles::WrongRole;
 
 /// A client's first bytes in HTTP/2: the preface and an empty SETTINGS frame (RFC 9113, 3.4).
 const GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
@@ -54,6 +55,9 @@ pub(crate) async fn diagnose(connector: &Connector, address: &str, advice: &str)
             "{address} accepts only TLS; name the authority that signed its certificate with --tls-ca FILE"
         )),
         Ok(_) => Failure::permanent(format!("the server at {address} is not a master; check the host and the port")),
+        Err(e) if e.get_ref().is_some_and(|cause| cause.is::<WrongRole>()) => Failure::permanent(format!(
+            "{address} is not a master: {e}; check the address, or give the server a certificate with gristmill://master"
+        )),
         Err(e) => {
             let tls_error = e.get_ref().and_then(|cause| cause.downcast_ref::<TlsError>());
             match (tls_error, &connector.wire) {

@@ -60,6 +60,11 @@ impl Channels {
         Self { connector, cache: Arc::default() }
     }
 
+    /// Creates an empty set of connections to workers, with the same settings otherwise.
+    pub(crate) fn for_workers(&self) -> Self {
+        Self::new(Connector { server: Roles::WORKER, ..self.connector.clone() })
+    }
+
     /// The settings with which connections are opened.
     pub(crate) fn connector(&self) -> &Connector {
         &self.connector

@@ -18,6 +18,7 @@ use tonic::transport::{Channel, Endpoint, Uri};
 
 use super::address;
 use super::wire::{Stream, Wire};
+use crate::tls::roles::Roles;
 
 /// First pause after a failed attempt to connect. It doubles with each further failure.
 const FIRST_WAIT: Duration = Duration::from_millis(5);
@@ -39,6 +40,8 @@ const FRAME_BYTES: u32 = 256 << 10;
 pub struct Connector {
     /// Whether connections are plain or use TLS.
     pub wire: Wire,
+    /// The role that the server's certificate must have.
+    pub server: Roles,
     /// Time limit for opening a connection, including the lookup of its name and the handshake.
     pub connect_within: Duration,
     /// Maximum backoff between connection attempts. This bounds how long it takes to reconnect to a node that comes
@@ -52,10 +55,12 @@ pub struct Connector {
 }
 
 impl Connector {
-    /// Default settings, scaled to the minimum election timeout. Plain connections are limited to this machine.
+    /// Default settings for connections to masters, scaled to the minimum election timeout. Plain connections are
+    /// limited to this machine.
     pub fn new(election_min: Duration) -> Self {
         Self {
             wire: Wire::default(),
+            server: Roles::MASTER,
             connect_within: election_min * 3,
             longest_wait: election_min / 2,
             ping_every: election_min * 3,
@@ -105,7 +110,7 @@ impl Connector {
         let opened = async {
             let stream = connect(address, ip).await?;
             stream.set_nodelay(true)?;
-            self.wire.connect(stream, address).await
+            self.wire.connect(stream, address, self.server).await
         };
         timeout(within, opened).await.map_err(timeout_error)?
     }

@@ -1,8 +1,9 @@
 //! Plain and TLS 1.3 connections between nodes and clients, and the peer's authenticated identity.
 //!
 //! With TLS, a node also presents its certificate when it connects, and a server accepts only certificates from the
-//! cluster's certificate authority. On plain connections, a node that has the node secret first sends a proof that it
-//! knows the secret. Clients need neither a certificate nor the secret. `guard` decides who may make which call.
+//! cluster's certificate authority. A caller sends nothing to a server whose certificate lacks the expected role. On
+//! plain connections, a node that has the node secret first sends a proof that it knows the secret. Clients need neither
+//! a certificate nor the secret. `guard` decides who may make which call.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -100,12 +101,12 @@ impl Wire {
         }
     }
 
-    /// Performs the client's side of the handshake on a connection to `address`.
+    /// Performs the client's side of the handshake on a connection to `address`, where a node with `role` must answer.
     ///
     /// # Errors
     ///
-    /// The connection or the handshake fails.
-    pub(crate) async fn connect(&self, stream: TcpStream, address: &str) -> io::Result<Stream> {
+    /// The connection or the handshake fails, or the server's certificate lacks the role.
+    pub(crate) async fn connect(&self, stream: TcpStream, address: &str, role: Roles) -> io::Result<Stream> {
         let tls = match self {
             Self::Plain(plain) => return plain.connect(stream).await,
             Self::Tls(tls) => tls,
@@ -115,6 +116,11 @@ impl Wire {
         let host = host.trim_start_matches('[').trim_end_matches(']').to_string();
         let name = ServerName::try_from(host).map_err(|e: InvalidDnsNameError| io::Error::other(e))?;
         let stream = TlsConnector::from(tls.configs().client).connect(name, stream).await?;
+
+        let (_, session) = stream.get_ref();
+        let certificate = session.peer_certificates().and_then(|chain| chain.first());
+        let certificate = certificate.ok_or_else(|| io::Error::other("the server presented no certificate"))?;
+        tls.check_server(certificate, role).map_err(io::Error::other)?;
         Ok(Stream::Tls(Box::new(stream.into())))
     }
 }

@@ -11,6 +11,7 @@ use rcgen::{
 use tokio_rustls::rustls::pki_types::pem::{self, PemObject as _};
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
+use x509_parser::prelude::{FromDer as _, X509Certificate};
 use zeroize::Zeroizing;
 
 use super::roles::Roles;
@@ -24,6 +25,8 @@ pub const NODE_DAYS: u32 = 397;
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// Certificates are backdated by this much, against clock skew.
 const BACKDATED_BY: Duration = Duration::from_secs(60 * 60);
+/// The start of the common name of every authority that [`Authority::new`] creates.
+const NAME_PREFIX: &str = "gristmill authority ";
 /// Names of the local machine, which every node's certificate contains.
 const LOOPBACK_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
@@ -70,7 +73,7 @@ impl Authority {
     pub fn new(now: SystemTime) -> Result<(Self, Pair), Error> {
         let key = Zeroizing::new(KeyPair::generate()?);
         // The random suffix gives each new authority a distinct name.
-        let mut params = authority(&format!("gristmill authority {:08x}", rand::random::<u32>()));
+        let mut params = authority(&format!("{NAME_PREFIX}{:08x}", rand::random::<u32>()));
         set_validity(&mut params, now, AUTHORITY_DAYS);
         let signed = params.self_signed(&*key)?;
         let pair = Pair::new(signed.pem(), &key);
@@ -140,6 +143,13 @@ impl Authority {
         )?;
         Ok(())
     }
+}
+
+/// Whether an authority that Gristmill did not create has issued a certificate. The caller must have verified the chain.
+pub(super) fn has_foreign_issuer(certificate: &CertificateDer<'_>) -> bool {
+    let Ok((_, parsed)) = X509Certificate::from_der(certificate) else { return false };
+    let mut issuer_names = parsed.issuer().iter_common_name().filter_map(|name| name.as_str().ok());
+    !issuer_names.any(|name| name.starts_with(NAME_PREFIX))
 }
 
 /// Parameters of an authority that can sign nodes' certificates, but no other authorities.

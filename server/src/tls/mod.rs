@@ -22,7 +22,7 @@ use tokio_rustls::rustls::version::TLS13;
 use tokio_rustls::rustls::{self, ClientConfig, RootCertStore, ServerConfig};
 use zeroize::Zeroizing;
 
-use roles::Roles;
+use roles::{Roles, WrongRole};
 use x509::Certificate;
 
 /// Why a certificate or key cannot be used.
@@ -148,6 +148,21 @@ impl Tls {
         };
         *shared.configs.write().unwrap_or_else(PoisonError::into_inner) = configs;
         Some(Ok(()))
+    }
+
+    /// Checks that a server's verified certificate has the role `wanted`. Names alone prove nothing: nodes may share them.
+    ///
+    /// A client also accepts a proxy in front of the masters. Its certificate has no role, and comes from another
+    /// authority than Gristmill's, such as a public one.
+    pub(crate) fn check_server(&self, certificate: &CertificateDer<'_>, wanted: Roles) -> Result<(), WrongRole> {
+        let found = Roles::of(certificate);
+        if found.has_any(wanted) {
+            return Ok(());
+        }
+
+        let is_client = self.0.files.roles == Roles::NONE;
+        let is_proxy = found == Roles::NONE && authority::has_foreign_issuer(certificate);
+        if is_client && is_proxy { Ok(()) } else { Err(WrongRole { wanted, found }) }
     }
 
     pub(super) fn files(&self) -> &Files {
@@ -280,7 +295,7 @@ pub(super) mod tests {
         let stream = TcpStream::connect(&address).await.unwrap();
         let (taken, _) = listener.accept().await.unwrap();
         let (server, client) = (Wire::Tls(server.clone()), Wire::Tls(client.clone()));
-        let (server, client) = tokio::join!(server.accept(taken), client.connect(stream, &address));
+        let (server, client) = tokio::join!(server.accept(taken), client.connect(stream, &address, Roles::MASTER));
         // Read the peer's address while the client is still connected. It is unavailable afterwards.
         let shown = server.ok().map(|stream| stream.connect_info());
         client.ok().and(shown)

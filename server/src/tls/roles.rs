@@ -13,6 +13,14 @@ const MASTER: &str = "gristmill://master";
 /// The URI in certificates of workers.
 const WORKER: &str = "gristmill://worker";
 
+/// A server's certificate lacks the role of the node that the caller wants to reach.
+#[derive(Debug, thiserror::Error)]
+#[error("the server's certificate lacks the role {wanted}; its roles: {found}")]
+pub(crate) struct WrongRole {
+    pub(crate) wanted: Roles,
+    pub(crate) found: Roles,
+}
+
 /// A set of node roles: none, master, worker, or both.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Roles {

@@ -74,7 +74,7 @@ impl World {
         let cores = Cores::new(slots);
         let notes = Box::new(notes);
         Self(Arc::new(Inner {
-            net: Grpcs { channels, store: store.clone() },
+            net: Grpcs { workers: channels.for_workers(), masters: channels, store: store.clone() },
             store,
             scratch,
             apps,
@@ -200,13 +200,18 @@ impl MasterEnv for World {
 /// Calls other nodes over gRPC.
 #[derive(Clone)]
 pub struct Grpcs {
-    channels: Channels,
+    masters: Channels,
+    workers: Channels,
     store: Shared,
 }
 
 impl Grpcs {
-    fn client(&self, to: &str, lane: Lane) -> Result<Grpc<tonic::transport::Channel>, CallError> {
-        let channel = self.channels.to(to, lane).map_err(|e| CallError::NotSent(e.to_string()))?;
+    fn client(&self, to: &str, method: Method, lane: Lane) -> Result<Grpc<tonic::transport::Channel>, CallError> {
+        let channels = match method {
+            Method::Fetch | Method::Help => &self.workers,
+            Method::Register | Method::Poll | Method::Level | Method::ReadIndex | Method::Audit => &self.masters,
+        };
+        let channel = channels.to(to, lane).map_err(|e| CallError::NotSent(e.to_string()))?;
         let max_bytes = MAX_MESSAGE_BYTES + MESSAGE_SLACK_BYTES;
         Ok(Grpc::new(channel).max_decoding_message_size(max_bytes).max_encoding_message_size(max_bytes))
     }
@@ -236,8 +241,8 @@ impl Net for Grpcs {
         request: Bytes,
         within: Duration,
     ) -> impl Future<Output = Result<Bytes, CallError>> + Send + 'static + use<> {
-        let client = self.client(to, Lane::Calls);
-        let Self { channels, store } = self.clone();
+        let client = self.client(to, method, Lane::Calls);
+        let Self { masters, store, .. } = self.clone();
         async move {
             let mut client = client?;
             let call = async {
@@ -247,7 +252,7 @@ impl Net for Grpcs {
                 if method == Method::Register {
                     identity::add_header(&store, request.metadata_mut()).await;
                 }
-                let answer = channels.routed(request, |request| client.unary(request, path, Raw)).await;
+                let answer = masters.routed(request, |request| client.unary(request, path, Raw)).await;
                 answer.map(tonic::Response::into_inner).map_err(|status| call_error(&status))
             };
 
@@ -263,7 +268,7 @@ impl Net for Grpcs {
         request: Bytes,
         stall: Duration,
     ) -> BoxStream<'static, Result<Bytes, CallError>> {
-        let client = self.client(to, Lane::Bulk);
+        let client = self.client(to, method, Lane::Bulk);
         let begin = async move {
             let mut client = client?;
             ready(&mut client).await?;
