@@ -123,6 +123,11 @@ pub trait Observer: Sync {
         let _ = n;
     }
 
+    /// Reports the fraction of its input, 0 to 1, with which the user code of a reduce task has finished.
+    fn reduced(&self, task: &str, fraction: f64) {
+        let _ = (task, fraction);
+    }
+
     /// A message for the user.
     fn note(&self, message: &str) {
         let _ = message;

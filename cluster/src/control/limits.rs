@@ -133,6 +133,9 @@ pub const SNAPSHOT_CHUNK: usize = 1 << 20;
 pub const WHOLE_PPM: u32 = 1_000_000;
 /// Progress of a reducer that has fetched all segments, in parts per million.
 pub const FETCHED_PPM: u32 = 400_000;
+/// Progress of a map and of a reducer that have processed all of their input, and still have to store their output.
+pub const MAPPED_PPM: u32 = 990_000;
+pub const REDUCED_PPM: u32 = 950_000;
 
 /// Maximum number of users.
 pub const USERS: usize = 10_000;

@@ -23,4 +23,5 @@ mod size;
 mod state;
 mod streams;
 mod teams;
+mod time_left;
 mod world;

@@ -47,6 +47,8 @@ pub(crate) struct Work<'w> {
     progress: &'w dyn Fn(u64),
     /// Learns how far the code is with its input. Set only for a mapper.
     pub(super) processed: Option<&'w Processed<'w>>,
+    /// Length of the whole input, in bytes. Set only for a reducer.
+    pub(super) reducer_input_len: Option<u64>,
     /// Serves the code's requests for byte ranges. Set only if the code opens its input files.
     pub(super) files: Option<&'w ReadWanted<'w>>,
     out: Vec<u8>,
@@ -93,6 +95,7 @@ impl<'w> Work<'w> {
             halt,
             progress,
             processed: None,
+            reducer_input_len: None,
             files: None,
             out: Vec::new(),
             line_len,
@@ -167,10 +170,17 @@ impl<'w> Work<'w> {
     }
 
     fn report_processed(&self) {
+        let fraction = self.session.processed_fraction();
         if let Some(processed) = self.processed
-            && let Some(fraction) = self.session.processed_fraction()
+            && let Some(fraction) = fraction
         {
             processed.reach(fraction);
+        }
+
+        if let Some(input_len) = self.reducer_input_len {
+            // Code that does not say how far it is has at most a pipe's worth of input left to work on.
+            let finished_bytes = self.given as f64 * fraction.unwrap_or(1.0);
+            self.context.observer.reduced(&self.task, finished_bytes / input_len.max(1) as f64);
         }
     }
 

@@ -343,6 +343,10 @@ impl<'c> UserCodeRun<'c> {
             written.clear();
             let mut work = Work::begin(&*self.job.runner, attempt, self.context, &self.halt, &|_| (), &self.job.shape)?;
             work.set_memory(self.memory_per_thread());
+            if attempt.stage == Stage::Reduce {
+                work.reducer_input_len = Some(input.len());
+            }
+
             let mut take_output = |bytes: &[u8]| Ok(written.write(bytes)?);
             let mut failed = None;
             let fed = input.blocks(|block| {

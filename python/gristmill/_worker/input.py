@@ -382,7 +382,7 @@ class Input:
         keys = restored_keys(items[::3])
         values = unpickled(items[1::3])
         matches = items[2::3]
-        self.chain.write(zip(keys, values, matches))
+        self.chain.write(zip(keys, self.position.track(values), matches))
         self.end_frame()
 
     def end_frame(self) -> None:
@@ -440,7 +440,7 @@ class Input:
         keys = map(itemgetter(0), groups)
         if contains_tuple(keys):
             groups = [(restored(key), values) for key, values in groups]
-        self.chain.write(groups)
+        self.chain.write(self.position.track(groups))
         self.end_frame()
 
     # Reporting.

@@ -170,14 +170,21 @@ impl JobPage {
             return api::JobStatus { state: api::JobState::Queued.into(), notices, ..begun };
         };
 
-        let (state, reduces) = match phase {
+        let (state, mut reduces) = match phase {
             Phase::Map => (api::JobState::Mapping, counts(0, 1)),
             Phase::Shuffle => (api::JobState::Shuffling, counts(0, 1)),
             Phase::Reduce => (api::JobState::Reducing, counts(done, total)),
             Phase::Commit => (api::JobState::Committing, counts(1, 1)),
         };
         let shuffle_ppm = if phase == Phase::Map { 0 } else { 1_000_000 };
-        let maps = self.observer.page_events.as_ref().map(PageEvents::maps);
+        let mut maps = self.observer.page_events.as_ref().map(PageEvents::maps);
+        let seconds_left = self.observer.time_left().and_then(|left| u32::try_from(left.as_secs()).ok());
+        match (phase, &mut maps) {
+            (Phase::Map, Some(maps)) => maps.seconds_left = seconds_left,
+            (Phase::Reduce, _) => reduces.seconds_left = seconds_left,
+            _ => {}
+        }
+
         let reduces = Some(reduces);
         api::JobStatus { state: state.into(), maps, reduces, shuffle_ppm, ..begun }
     }

@@ -39,6 +39,8 @@ pub(crate) struct ProgressObserver {
     done: AtomicU64,
     /// The part of `done` with which user code has finished, if it says so.
     processed: Mutex<Option<u64>>,
+    /// For each reduce task of the current phase: the fraction of its input with which its user code has finished.
+    reduced: Mutex<BTreeMap<String, f64>>,
     begun: Mutex<Vec<(Phase, Instant)>>,
     notes: Mutex<Vec<String>>,
     /// The data of the warnings that have not been forwarded yet.
@@ -85,6 +87,7 @@ impl Observer for ProgressObserver {
         *lock(&self.processed) = None;
         begun.push((phase, Instant::now()));
         lock(&self.records).clear();
+        lock(&self.reduced).clear();
         #[cfg(feature = "ui")]
         if let Some(page_events) = &self.page_events {
             page_events.phase(phase, total);
@@ -126,6 +129,10 @@ impl Observer for ProgressObserver {
 
     fn processed(&self, n: u64) {
         *lock(&self.processed).get_or_insert(0) += n;
+    }
+
+    fn reduced(&self, task: &str, fraction: f64) {
+        lock(&self.reduced).insert(task.into(), fraction);
     }
 
     fn records(&self, task: &str, records: u64, _: Option<f64>) {
@@ -171,6 +178,12 @@ impl ProgressObserver {
     #[cfg(feature = "ui")]
     pub(crate) fn reached(&self) -> Option<(Phase, u64, u64)> {
         self.now().map(|now| (now.phase, now.done, now.total))
+    }
+
+    /// The estimated time until the current phase ends.
+    #[cfg(feature = "ui")]
+    pub(crate) fn time_left(&self) -> Option<Duration> {
+        self.now()?.time_left()
     }
 
     /// The job's status before its first phase.
@@ -228,7 +241,14 @@ impl ProgressObserver {
         let tasks = lock(&self.records);
         let counts_records = !tasks.is_empty();
         let processed = if counts_records { *lock(&self.processed) } else { None };
-        let share = processed.map(|bytes| bytes as f64 / total as f64);
+        let mut share = processed.map(|bytes| bytes as f64 / total as f64);
+
+        let reduced = lock(&self.reduced);
+        if !reduced.is_empty() {
+            let parts = reduced.values().sum::<f64>().max(done as f64);
+            share = Some(parts / total as f64);
+        }
+
         let records = (tasks.values().sum(), share);
         Some(Snapshot { phase, number, total, done, records, time: since.elapsed() })
     }
@@ -249,6 +269,19 @@ struct Snapshot {
 }
 
 impl Snapshot {
+    /// The share of the phase's work that is done, 0 to 1. Not finite if the total is unknown.
+    fn share(&self) -> f64 {
+        let (_, reported_share) = self.records;
+        reported_share.unwrap_or(self.done as f64 / self.total as f64)
+    }
+
+    /// `None` before any work is done, and once all input has been read, when its share predicts nothing.
+    fn time_left(&self) -> Option<Duration> {
+        let share = self.share();
+        let left = Duration::try_from_secs_f64(self.time.as_secs_f64() * (1.0 - share) / share).ok()?;
+        if share < 1.0 && left.as_secs() < MAX_ESTIMATE_SECONDS { Some(left) } else { None }
+    }
+
     /// Formats the amount of finished work, the rate, and the estimated time left. The rate is averaged over the whole
     /// phase, because threads report progress in large increments.
     fn text(&self, has_known_size: bool) -> String {
@@ -258,20 +291,13 @@ impl Snapshot {
         let (records, reported_share) = self.records;
         let counts_records = records > 0 || reported_share.is_some();
         let has_total = has_known_size && self.total > 0;
+        let left = self.time_left().map_or(String::new(), |left| format!(", {} left", clock(left)));
 
         match self.phase {
             Phase::Map if counts_records => {
                 let seconds = self.time.as_secs_f64().max(1e-9);
                 let rate = records as f64 / seconds;
                 let rate = if rate < 10.0 { format!("{rate:.2}") } else { grouped(rate as u64) };
-                let share = reported_share.unwrap_or(self.done as f64 / self.total as f64);
-
-                // Once all input has been read, the fraction read cannot predict the remaining time, so show no
-                // estimate.
-                let left = match Duration::try_from_secs_f64(seconds * (1.0 - share) / share) {
-                    Ok(left) if share < 1.0 => format!(", {} left", clock(left)),
-                    _ => String::new(),
-                };
                 format!("{}, {rate}/s{left}", counted(records, "record"))
             }
             // Input counts as done when user code receives it, which may be long before the code has mapped it.
@@ -279,17 +305,10 @@ impl Snapshot {
                 format!("{done} read, waiting for the mappers")
             }
             Phase::Map if has_total => {
-                let seconds_left = self.total.saturating_sub(self.done) as f64 / rate.max(1e-9);
-                // Without finished work there is no rate to estimate from.
-                let left = match Duration::try_from_secs_f64(seconds_left) {
-                    Ok(left) if self.done > 0 && left.as_secs() < MAX_ESTIMATE_SECONDS => {
-                        format!(", {} left", clock(left))
-                    }
-                    _ => String::new(),
-                };
                 format!("{done} of {}, {byte_rate}/s{left}", Size(self.total))
             }
             Phase::Map => format!("{done}, {byte_rate}/s"),
+            Phase::Reduce if reported_share.is_some() => format!("{}%{left}", (self.share() * 100.0) as u64),
             Phase::Reduce => format!("{}%", self.done * 100 / self.total.max(1)),
             Phase::Shuffle | Phase::Commit => String::new(),
         }
@@ -536,6 +555,10 @@ mod tests {
         assert_eq!(text(50, (2, None)), "2 records, 0.50/s, 4 s left");
         assert_eq!(text(100, (2, None)), "2 records, 0.50/s");
         assert_eq!(text(25, (0, Some(0.0))), "0 records, 0.00/s");
+
+        let time = Duration::from_secs(4);
+        let reducing = Snapshot { phase: Phase::Reduce, number: 2, total: 2, done: 0, records: (0, Some(0.25)), time };
+        assert_eq!(reducing.text(true), "25%, 12 s left");
     }
 
     #[test]

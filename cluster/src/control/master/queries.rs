@@ -69,6 +69,7 @@ impl Master {
         let mut status = job.status_during(self.state.cluster(), pass);
         if job.passes.is_none() {
             self.scheduler.add_progress(job, self.now.wall_ms, &mut status);
+            self.scheduler.add_time_left(id, self.now.mono, &mut status);
         }
         status.notices.extend(self.explainer().notices(id, self.lifecycles.get(&id)));
         Some(status)

@@ -116,7 +116,7 @@ impl Reports<'_> {
 
         let running = RunningAttempt::new(task, epoch, id, self.now.mono, given_ms);
         self.fleet.begin_attempt(id, attempt);
-        self.scheduler.begin(attempt, RunningAttempt { share, ..running }, self.now.mono);
+        self.scheduler.begin(attempt, RunningAttempt { share, adopted: true, ..running }, self.now.mono);
         true
     }
 

@@ -23,7 +23,7 @@ use super::meter::{Meter, on_wire};
 use super::sharing::allowed_helpers;
 use super::waiter::Waiter;
 use super::{Inner, checkpoint, paths, shuffle};
-use crate::control::limits::{ERROR_BYTES, FETCHED_PPM};
+use crate::control::limits::{ERROR_BYTES, FETCHED_PPM, MAPPED_PPM, REDUCED_PPM};
 use crate::control::{commit, counters};
 use crate::node::env::Env;
 use crate::node::point::Point;
@@ -351,7 +351,7 @@ impl<E: Env> Inner<E> {
         let file = paths::segments(&attempt);
         let scratch = self.env.scratch().clone();
         let stop = controls.stop.clone();
-        let span_ppm = 0..990_000;
+        let span_ppm = 0..MAPPED_PPM;
         let meter = Meter::new(&self.env, controls, span_ppm);
         let job_name = assignment.job_name.clone();
         let number = task.partition;
@@ -483,7 +483,7 @@ impl<E: Env> Inner<E> {
         let scratch = self.env.scratch().clone();
         let stop = controls.stop.clone();
         let part_file = file.clone();
-        let span_ppm = FETCHED_PPM..950_000;
+        let span_ppm = FETCHED_PPM..REDUCED_PPM;
         let meter = Meter::new(&self.env, controls, span_ppm);
         let bytes = segments.iter().map(|segment| segment.len()).sum();
         let job_name = assignment.job_name.clone();

@@ -106,6 +106,12 @@ impl Observer for Meter {
         *lock(&self.processed_ppm) = Some(self.ppm_after(&self.processed, n));
     }
 
+    fn reduced(&self, _: &str, fraction: f64) {
+        let Range { start, end } = self.span_ppm;
+        let gained_ppm = f64::from(end - start) * fraction.clamp(0.0, 1.0);
+        *lock(&self.processed_ppm) = Some(start + gained_ppm as u32);
+    }
+
     fn functions(&self, task: &str, reported: Figures) {
         let Some(shared) = &self.functions else { return };
         let mut reported_figures = lock(&self.reported_figures);

@@ -12,6 +12,7 @@ use gristmill_proto::internal::v1 as wire;
 use super::map_outputs::MapOutputs;
 use super::map_queue::MapQueue;
 use super::suspects::Deaths;
+use super::time_left::Durations;
 use crate::control::history;
 use crate::control::ids::{AttemptId, Digest, Stage, TaskId, job_name, tag};
 use crate::control::job::Job;
@@ -88,6 +89,8 @@ pub(crate) struct ActiveJob {
     failed_at: BTreeMap<(Stage, u32), Duration>,
     /// Number and total duration of accepted attempts, by stage.
     durations: BTreeMap<Stage, (u32, Duration)>,
+    /// The same without the time in which attempts waited for maps or for a leader, for estimates of the time left.
+    pub(super) working_times: BTreeMap<Stage, Durations>,
     pub(crate) outputs: MapOutputs,
     /// For each task, the deaths of the workers that were running it.
     pub(in crate::control::master) deaths: BTreeMap<(Stage, u32), Deaths>,
@@ -124,6 +127,7 @@ impl ActiveJob {
             lost_maps: BTreeSet::new(),
             failed_at: BTreeMap::new(),
             durations: BTreeMap::new(),
+            working_times: BTreeMap::new(),
             outputs: MapOutputs::new(list),
             deaths: BTreeMap::new(),
             starved_since: None,

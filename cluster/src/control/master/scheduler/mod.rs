@@ -14,6 +14,7 @@ mod room;
 mod running_attempt;
 mod shares;
 mod suspects;
+mod time_left;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -274,7 +275,11 @@ impl Scheduler {
     pub(super) fn record_duration(&mut self, attempt: AttemptId, now: Duration) {
         let Some(running) = self.attempts.get(&attempt) else { return };
         if let Some(job) = self.jobs.get_mut(&running.task.job) {
-            job.record_duration(running.task.stage, now.saturating_sub(running.since));
+            let stage = running.task.stage;
+            job.record_duration(stage, now.saturating_sub(running.since));
+            if let Some(took) = running.time_for_whole_task(now) {
+                job.working_times.entry(stage).or_default().add(took);
+            }
         }
     }
 
@@ -293,6 +298,7 @@ impl Scheduler {
         running.counters = bounded_counters(report.counters.clone());
         running.processed_ppm = report.processed_ppm.map(|ppm| ppm.min(WHOLE_PPM));
         running.functions = figures::summed(&report.functions);
+        running.pace.record(now, running.worked_ppm());
         let is_newly_fetched = report.fetched && !running.fetched;
         let has_fetched = is_newly_fetched && running.task.stage == Stage::Reduce;
         if has_fetched {

@@ -1,11 +1,14 @@
 //! The progress of a job, including its running attempts, which only the leader knows.
 
+use std::time::Duration;
+
 use gristmill_engine::stats::counters::MAX_COUNTERS;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1::{JobStatus, TaskCounts};
 
-use super::Scheduler;
+use super::{ActiveJob, RunningAttempt, Scheduler, time_left};
 use crate::control::figures;
+use crate::control::ids::AttemptId;
 use crate::control::job::Job;
 use crate::control::limits::{FETCHED_PPM, WHOLE_PPM};
 
@@ -46,10 +49,7 @@ impl Scheduler {
                 counts.backups += 1;
             }
 
-            let running = attempts.iter().filter_map(|id| self.attempts.get(id));
-            let Some(furthest) = running.max_by_key(|running| (running.fetched, running.progress_ppm)) else {
-                continue;
-            };
+            let Some(furthest) = self.furthest(attempts) else { continue };
 
             // Ignore the counters of a task that runs again after finishing: `status` already includes those of its
             // first result.
@@ -61,12 +61,12 @@ impl Scheduler {
 
             let ppm = furthest.progress_ppm;
             if *stage == wire::Stage::Map {
-                mapped += u64::from(furthest.processed_ppm.unwrap_or(ppm));
+                mapped += u64::from(furthest.worked_ppm());
             } else if furthest.fetched || ppm > FETCHED_PPM {
                 // `ppm` is checked too, because `fetched` may be unset for a finished attempt: if its report does not
                 // fit into the poll, the worker only sends full progress.
                 fetched += u64::from(WHOLE_PPM);
-                reduced += scaled(ppm.saturating_sub(FETCHED_PPM), WHOLE_PPM - FETCHED_PPM);
+                reduced += scaled(furthest.worked_ppm(), WHOLE_PPM - FETCHED_PPM);
             } else {
                 fetched += scaled(ppm.min(FETCHED_PPM), FETCHED_PPM);
             }
@@ -84,5 +84,38 @@ impl Scheduler {
 
         let until_ms = if job.has_ended() { job.ended_ms } else { now_ms };
         status.functions = figures::messages(&functions.during(until_ms.saturating_sub(job.started_ms)));
+    }
+
+    /// Adds an estimate to each stage of `status` that has running tasks.
+    pub(crate) fn add_time_left(&self, id: u64, now: Duration, status: &mut JobStatus) {
+        let Some(job) = self.jobs.get(&id) else { return };
+        for (stage, counts) in [(wire::Stage::Map, &mut status.maps), (wire::Stage::Reduce, &mut status.reduces)] {
+            if let Some(counts) = counts {
+                let waiting = counts.total.saturating_sub(counts.done + counts.running);
+                let left = self.time_left(job, stage, waiting, now);
+                counts.seconds_left = left.and_then(|left| u32::try_from(left.as_secs()).ok());
+            }
+        }
+    }
+
+    fn time_left(&self, job: &ActiveJob, stage: wire::Stage, waiting: u32, now: Duration) -> Option<Duration> {
+        let mut running = Vec::new();
+        for (_, attempts) in job.attempts.range((stage, 0)..=(stage, u32::MAX)) {
+            // The slot of an attempt that has reported its end is free already.
+            if let Some(furthest) = self.furthest(attempts)
+                && !furthest.reported
+            {
+                running.push(furthest.as_running_task(now));
+            }
+        }
+
+        let finished = job.working_times.get(&stage).copied().unwrap_or_default();
+        time_left::of_stage(finished, &running, waiting)
+    }
+
+    /// The attempt of a task that has come furthest.
+    fn furthest(&self, attempts: &[AttemptId]) -> Option<&RunningAttempt> {
+        let running = attempts.iter().filter_map(|id| self.attempts.get(id));
+        running.max_by_key(|running| (running.fetched, running.progress_ppm))
     }
 }
