@@ -78,6 +78,10 @@ fn cast<A, B>(counters: BTreeMap<String, A>, cast: fn(A) -> B) -> BTreeMap<Strin
     converted
 }
 
+/// The counter that holds the result of a Dataset's `count` on a cluster. The job's records are only the counts of its
+/// tasks. Mirrors `COUNTED_RECORDS` in python/gristmill/_operators/combine.py.
+pub const COUNTED_RECORDS: &str = "gristmill:records counted";
+
 /// Whether a counter serves Gristmill itself, and so means nothing to people.
 pub fn is_internal(name: &str) -> bool {
     name.starts_with("gristmill:") || name.starts_with("gristmill calls ")

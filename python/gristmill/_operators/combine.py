@@ -148,6 +148,10 @@ class Summary(Operator):
         self.out.flush()
 
 
+# The counter from which the pages of a cluster take the result of `count`.
+COUNTED_RECORDS = "gristmill:records counted"
+
+
 class Count(Operator):
     """Writes the number of a task's records."""
 
@@ -165,6 +169,7 @@ class Count(Operator):
         self.count += len(view)
 
     def flush(self) -> None:
+        self.task.counts[COUNTED_RECORDS] = self.count
         self.out.write([self.count])
         self.out.flush()
 

@@ -30,7 +30,7 @@ from gristmill._client.profile import Profile
 from gristmill._client.session import LOCK, Report, discard, session_for, shared
 from gristmill._client.stored import Stored, collecting_classes
 from gristmill._client.stream import Stream
-from gristmill._operators import ends, limits
+from gristmill._operators import combine, ends, limits
 from gristmill._operators.base import Operator
 from gristmill._plan import physical, stateful
 from gristmill._plan.captions import Caption, caption_of
@@ -335,7 +335,7 @@ class Action:
         cluster = self.place._checked()
         planner = self.planner_for(flow, sink, keeps_tasks)
         self.shared_functions += planner.shared_functions
-        caption = caption_of(planner, flow, self.place._name) if cluster else None
+        caption = caption_of(planner, flow, sink, take, self.place._name) if cluster else None
 
         if output:
             folder = None
@@ -444,6 +444,7 @@ class Action:
         stored.record_code = saving.record_code if saving else None
         event_count = report["counters"].pop(limits.HAS_EVENTS, 0)
         stored.has_events = bool(event_count)
+        report["counters"].pop(combine.COUNTED_RECORDS, None)
         call_counts.print_summary(report["counters"])
         drop_verdicts(report["counters"])
         stored.intake = take_intake(report["counters"])
@@ -536,6 +537,7 @@ class Action:
             shows_tasks=shows_tasks,
             is_strict=is_strict,
             feeds_sink=self.feeds_sink,
+            reports_count=bool(place._cluster),
             take=take,
             samples=samples,
             saving=saving.settings if saving else None,

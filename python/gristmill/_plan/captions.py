@@ -5,11 +5,12 @@ from __future__ import annotations
 import os
 import sys
 from types import FrameType
-from typing import TypedDict
+from typing import Sequence, TypedDict
 
 from gristmill._client.progress import is_notebook
+from gristmill._operators.base import Operator
 from gristmill._plan.explain import described_steps
-from gristmill._plan.graph import Flow
+from gristmill._plan.graph import UNKEYED, Flow
 from gristmill._plan.planner import Planner
 from gristmill._script.masking import truncated
 
@@ -18,6 +19,9 @@ from gristmill._script.masking import truncated
 MAX_TITLE = 100
 MAX_TEXT = 300
 MAX_STEPS = 20
+# The actions that return the records of their job, unless it stores them in batches. Others, such
+# as `sum` and `top`, get partial results from the tasks.
+RETURN_RECORDS = {"collect", "take", "first", "to_sequence", "iter_batches", "stream", "iteration"}
 
 
 class Caption(TypedDict):
@@ -25,13 +29,24 @@ class Caption(TypedDict):
 
     title: str
     steps: list[str]
+    max_records: int | None
 
 
-def caption_of(planner: Planner, last: Flow, name: str | None) -> Caption:
-    title = name or ": ".join(filter(None, (script_name(), action_name())))
+def caption_of(
+    planner: Planner, last: Flow, sink: Sequence[Operator], take: int | None, name: str | None
+) -> Caption:
+    action = action_name()
+    title = name or ": ".join(filter(None, (script_name(), action)))
     steps = ["\n".join(chains) for chains in described_steps(planner, last)[:MAX_STEPS]]
+
+    max_records = None
+    if action in RETURN_RECORDS and sink[-1] is UNKEYED:
+        max_records = sys.maxsize if take is None else min(take, sys.maxsize)
+
     return Caption(
-        title=shortened(title, MAX_TITLE), steps=[shortened(text, MAX_TEXT) for text in steps]
+        title=shortened(title, MAX_TITLE),
+        steps=[shortened(text, MAX_TEXT) for text in steps],
+        max_records=max_records,
     )
 
 

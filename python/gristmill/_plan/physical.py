@@ -133,6 +133,7 @@ class Settings(TypedDict):
     shows_tasks: bool
     is_strict: bool
     feeds_sink: bool
+    reports_count: bool
     take: int | None
     samples: bool
     saving: Saving | None

@@ -24,6 +24,7 @@ from gristmill._plan.captures import is_by_name
 from gristmill._script import generators, off_path
 from gristmill._script.modules import loaded_user_modules
 from gristmill._script.references import is_lazy
+from gristmill._task import source_lines
 from gristmill._worker import names, plan
 
 # A value is pickled to a separate file if it is a collection with this many items, or a string or
@@ -143,12 +144,20 @@ class PlanPickler(FaithfulPickler):
     it again.
     """
 
-    def __init__(self, file: IO[bytes], folder: str) -> None:
+    def __init__(self, file: IO[bytes], folder: str, sends_lines: bool) -> None:
         super().__init__(file)
         self.folder = folder
         # The file name and value of each large value, by `id`. A value with an empty name stays in
         # the plan.
         self.large: dict[int, tuple[str, object]] = {}
+        self.sends_lines = sends_lines
+        # The source lines of the functions that are pickled by value.
+        self.lines: source_lines.Lines = {}
+
+    def reducer_override(self, value: Any) -> Any:
+        if self.sends_lines and isinstance(value, types.CodeType):
+            source_lines.collect(value, self.lines)
+        return super().reducer_override(value)
 
     def persistent_id(self, value: Any) -> str | None:
         if id(value) not in self.large:
@@ -206,10 +215,12 @@ def write(
     with open(path, "wb") as file:
         pickle.dump((plan.versions(plan.VERSION), plan.VERSION), file)
         pickle.dump(tuple(caller), file)
-        pickler = PlanPickler(file, folder)
+        # Local interpreters read the caller's files themselves.
+        pickler = PlanPickler(file, folder, sends_lines=caller.process is None)
         try:
-            # Pickling `fields` adds entries to `needed`. `Copy` reads it only after that.
-            pickler.dump((fields, Copy(needed)))
+            # Pickling `fields` adds entries to `needed` and to the lines. `Copy` reads them only
+            # after that.
+            pickler.dump((fields, Copy(needed), {plan.SOURCE_LINES: Copy(pickler.lines)}))
         except (TypeError, pickle.PicklingError) as error:
             text = unsendable.explained(error, functions, fields["functions"], pickled)
             raise TypeError(text) from error

@@ -11,7 +11,7 @@ from gristmill._script.failures import Failure, Forwarded, Restart, UserError
 from gristmill._script.masking import masked
 from gristmill._script.modules import PACKAGE_FOLDER
 from gristmill._script.values import shown
-from gristmill._task import raised
+from gristmill._task import raised, source_lines
 from gristmill._task.profile import place_of
 
 Linked = TypeVar("Linked", BaseException, traceback.TracebackException)
@@ -86,10 +86,12 @@ def linked_errors(first: Linked) -> Iterator[Linked]:
 
 
 def remove_package_frames(summary: traceback.TracebackException) -> None:
-    """Removes the frames of our files from a traceback and from those of its causes."""
+    """Removes the frames of our files from a traceback and from those of its causes, and gives the
+    others their source lines.
+    """
     for linked in linked_errors(summary):
         frames = [frame for frame in linked.stack if not is_package_file(frame.filename)]
-        linked.stack = traceback.StackSummary.from_list(frames)
+        linked.stack = traceback.StackSummary.from_list(list(map(source_lines.with_line, frames)))
 
 
 def advice(error: BaseException) -> str:

@@ -3,8 +3,8 @@ by their `names`, and user functions.
 
 A plan file holds three pickles. The first is a pair that contains the `versions` header, and all
 releases can read it. The second has the fields of `Caller`. The third has the fields of `Plan`,
-with the plan's classes. Large captured values are in separate files next to the plan, named by
-their digests.
+with the plan's classes and the source lines of its functions. Large captured values are in separate
+files next to the plan, named by their digests.
 """
 
 from __future__ import annotations
@@ -36,6 +36,7 @@ from gristmill._script import (
 )
 from gristmill._script.failures import UserError
 from gristmill._script.modules import loaded_user_modules
+from gristmill._task import source_lines
 from gristmill._task.task import Description
 from gristmill._worker.names import NAMES
 
@@ -52,6 +53,7 @@ RECENT_CALLER = 13
 # Environment variables that the program sets, and that the caller's environment must not override.
 PROGRAM_VARIABLES = ("OMP_NUM_THREADS", "PYTHONHASHSEED")
 MIN_RECURSION_LIMIT = 1000
+SOURCE_LINES = "source lines"
 # Seconds by which the timestamp of a file may lag the clock.
 TIMESTAMP_MARGIN = 0.02
 
@@ -260,8 +262,10 @@ def load(path: str) -> Plan:
         sys.setrecursionlimit(max(caller.recursion_limit, MIN_RECURSION_LIMIT))
 
         plan_folder = os.path.dirname(path)
-        fields, plan_classes = Unpickler(file, plan_folder, names).load()[:2]
+        fields, plan_classes, *extras = Unpickler(file, plan_folder, names).load()
 
+    # The packages of earlier releases send no dictionary of extras, or one with other keys.
+    source_lines.of_plan = extras[0].get(SOURCE_LINES, {}) if extras else {}
     classes.register(plan_classes)
     classes.of_plan = dict(plan_classes)
     user_warnings.use_filters(caller.filters)

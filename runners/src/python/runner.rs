@@ -169,7 +169,9 @@ impl Functions {
         let compress = if let End::Table { compress: Some(name), .. } = &end { name.parse().ok() } else { None };
         let is_last = attempt.stage == Stage::Reduce || attempt.reduces == 0;
         let encoder = if self.rows.writes && is_last { self.file.flags.rows.encoder(compress) } else { None };
-        let outlet = Outlet::new(end, encoder, attempt.task, self.reads_no_rows()).keeping(needed).with_doubts(doubts);
+        let mut outlet =
+            Outlet::new(end, encoder, attempt.task, self.reads_no_rows()).keeping(needed).with_doubts(doubts);
+        outlet.reports_count = self.plan().is_some_and(|(plan, _)| plan.reports_count);
 
         let settings = Settings {
             pass: self.pass.as_ref(),

@@ -1,11 +1,12 @@
 //! Reconstructs the attempts of a job from its events, for reports and charts.
 //!
 //! Events of a running job may arrive in batches and more than once, but each attempt is recorded once. From these
-//! attempts, `report` computes summary statistics, `rates` computes throughput over time, and `remaining` estimates the
-//! remaining time.
+//! attempts, `report` computes summary statistics, and `rates` computes throughput over time. `names`, `records` and
+//! `remaining` word a job's name, its result and its remaining time, for the pages and the command line alike.
 
 pub mod names;
 pub mod rates;
+pub mod records;
 pub mod remaining;
 pub mod report;
 

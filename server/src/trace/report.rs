@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use gristmill_engine::sizes::{Size, counted};
 use gristmill_engine::stats::counters;
 use gristmill_proto::v1 as api;
 use serde::Serialize;
 
+use super::records::result_text;
 use super::{Attempt, Outcome, Stage, Trace};
 
 /// Number of slowest tasks shown.
@@ -35,6 +35,9 @@ pub struct Report {
     pub input_bytes: u64,
     pub output_records: u64,
     pub output_bytes: u64,
+    /// The size of the result, for people.
+    #[serde(skip)]
+    pub result: String,
     pub stages: Vec<StageReport>,
     pub heaviest: Vec<HeavyKey>,
     pub slowest: Vec<SlowAttempt>,
@@ -114,17 +117,6 @@ pub fn state(job: &api::JobStatus) -> String {
     job.state().as_str_name().trim_start_matches("JOB_STATE_").to_lowercase()
 }
 
-/// A step's progress or result, such as "3 records, 102 bytes after 19 rounds". Empty before its first round has ended.
-pub fn step_result(step: &api::StepStatus) -> String {
-    let result = format!("{}, {}", counted(step.records, "record"), Size(step.bytes));
-    match (step.done, step.rounds) {
-        (false, 0) => String::new(),
-        (false, rounds) => format!("{} so far", counted(rounds, "round")),
-        (true, ..2) => result,
-        (true, rounds) => format!("{result} after {}", counted(rounds, "round")),
-    }
-}
-
 /// The name of a job's app. For a pushed app, the name under which it was pushed.
 pub fn app(job: &api::JobStatus) -> String {
     let Some(app) = job.spec.as_ref().and_then(|spec| spec.app.as_ref()) else { return String::new() };
@@ -147,6 +139,7 @@ impl Report {
             input_bytes: job.input_bytes,
             output_records: job.output_records,
             output_bytes: job.output_bytes,
+            result: result_text(job),
             stages: Stage::ALL.into_iter().filter_map(|stage| stage_report(stage, trace)).collect(),
             heaviest: heaviest(job),
             slowest: slowest(trace),

@@ -1,12 +1,13 @@
 //! The list of jobs, newest first, and the display names of jobs that all pages use.
 
-use gristmill_cluster::node::SESSIONS;
 use gristmill_engine::sizes::{counted, grouped};
 use gristmill_proto::v1 as api;
 use maud::{Markup, html};
 
 use super::{Sections, data, duration, encoded, time};
 pub(crate) use crate::trace::names::name;
+use crate::trace::names::{Caption, file_name};
+use crate::trace::records::{is_temporary, result_records};
 use crate::trace::report::{app, state};
 
 /// The state filters above the list, as (value of [`JobFilter::state`], label).
@@ -23,7 +24,7 @@ pub(crate) struct JobFilter {
     pub(crate) state: String,
     /// Name of a user. Empty for all users.
     pub(crate) user: String,
-    /// A job's id, or a part of its name, app, inputs or output. Empty for all jobs.
+    /// A job's id, or a part of its name, app, shipped files, inputs or output. Empty for all jobs.
     pub(crate) search: String,
     /// Token of this page of the list, as returned with the previous page. Empty for the first page.
     pub(crate) page: String,
@@ -53,13 +54,15 @@ impl JobFilter {
     /// Whether this job matches the search text. Case is ignored.
     pub(crate) fn matches_search(&self, job: &api::JobStatus) -> bool {
         let search = self.search.trim().to_lowercase();
-        let contains_search = |text: &String| text.to_lowercase().contains(&search);
-        let in_spec = job
-            .spec
-            .as_ref()
-            .is_some_and(|spec| contains_search(&spec.output) || spec.inputs.iter().any(contains_search));
+        let contains_search = |text: &str| text.to_lowercase().contains(&search);
+        let in_spec = job.spec.as_ref().is_some_and(|spec| {
+            contains_search(&spec.output) || spec.inputs.iter().any(|input| contains_search(input))
+        });
+        let mut files = job.spec.iter().filter_map(|spec| spec.app.as_ref()).flat_map(|app| &app.files);
+        // The files of a Dataset are modules and values, whose names the user has not chosen.
+        let in_files = Caption::of(job).is_none() && files.any(|file| contains_search(file_name(&file.path)));
         let is_id = job.id == search || short_id(&job.id) == search.trim_start_matches('#');
-        is_id || in_spec || contains_search(&name(job)) || contains_search(&app(job))
+        is_id || in_spec || in_files || contains_search(&name(job)) || contains_search(&app(job))
     }
 }
 
@@ -74,11 +77,6 @@ pub(super) fn badge(job: &api::JobStatus) -> Markup {
     html! {
         span class=(format!("badge {state}")) { (state) }
     }
-}
-
-/// Whether this name lies in the folder where a Python program keeps its lists, caches and results.
-pub(super) fn is_temporary(name: &str) -> bool {
-    name.starts_with(SESSIONS) || name.contains(&format!("/{SESSIONS}"))
 }
 
 /// Renders an input or an output.
@@ -221,6 +219,7 @@ fn row(job: &api::JobStatus, now_ms: u64) -> Markup {
     // Masters of earlier releases list archived jobs without their output name and record count, so `output` may be
     // empty.
     let has_result = job.state() == api::JobState::Completed && !output.is_empty();
+    let records = if has_result { result_records(job) } else { None };
     html! {
         tr {
             td {
@@ -250,8 +249,8 @@ fn row(job: &api::JobStatus, now_ms: u64) -> Markup {
                 }
             }
             td.number {
-                @if has_result {
-                    (grouped(job.output_records))
+                @if let Some(records) = records {
+                    (grouped(records))
                 }
             }
             td { (job.principal) }

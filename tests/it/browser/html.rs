@@ -10,13 +10,13 @@ const BROKEN: &str = "def map(key, value):
 ";
 
 /// A cluster of one process, without logins.
-struct Site {
-    node: Node,
-    folder: Folder,
+pub(super) struct Site {
+    pub(super) node: Node,
+    pub(super) folder: Folder,
 }
 
 impl Site {
-    fn with(files: &[(&str, &str)]) -> Self {
+    pub(super) fn with(files: &[(&str, &str)]) -> Self {
         let folder = Folder::new();
         for (name, text) in files {
             folder.file(name, text);
@@ -25,7 +25,7 @@ impl Site {
     }
 
     /// Runs a job to its end, and returns its id.
-    fn ran(&self, job: &str) -> String {
+    pub(super) fn ran(&self, job: &str) -> String {
         let at = &self.node.address;
         let id = self.folder.out(&format!("submit {job} --detach --at {at}")).trim().to_string();
         self.folder.run(&format!("job watch {id} --at {at}"));
@@ -33,7 +33,7 @@ impl Site {
     }
 
     #[track_caller]
-    fn page(&self, path: &str) -> String {
+    pub(super) fn page(&self, path: &str) -> String {
         let (code, _, html) = asked(&self.node.address, "GET", path, "", "");
         assert_eq!(code, 200, "{path}: {html}");
         html
@@ -50,13 +50,13 @@ impl Site {
 
 /// The HTML of a page's section.
 #[track_caller]
-fn section<'h>(html: &'h str, id: &str) -> &'h str {
+pub(super) fn section<'h>(html: &'h str, id: &str) -> &'h str {
     let (_, rest) = html.split_once(&format!("<section id=\"{id}\">")).unwrap_or_else(|| panic!("no {id}: {html}"));
     rest.split("</section>").next().unwrap()
 }
 
 /// The words of some HTML, with one space between them.
-fn text(html: &str) -> String {
+pub(super) fn text(html: &str) -> String {
     let between = html.split('<').map(|piece| piece.split_once('>').map_or(piece, |(_, text)| text));
     between.flat_map(str::split_whitespace).collect::<Vec<_>>().join(" ")
 }
@@ -125,7 +125,7 @@ fn one_cause_is_one_failure_with_its_attempts_below_it() {
     let job = site.ran("python job.py in/a.txt -o out/a --max-attempts 3");
     let html = site.page(&format!("/ui/jobs/{job}"));
     assert!(text(section(&html, "state")).starts_with(&format!("python job.py #{} failed", number(&job))), "{html}");
-    assert_eq!(html.matches("invalid literal").count(), 1, "{html}");
+    assert_eq!(html.matches("invalid literal").count(), 2, "in the error and its traceback: {html}");
     assert_eq!(html.matches(&format!("gristmill debug-task {job} map 0")).count(), 1, "{html}");
     let trouble = text(section(&html, "trouble"));
     assert_eq!(trouble.matches("map 0 Log ann").count(), 3, "{trouble}");
@@ -134,7 +134,7 @@ fn one_cause_is_one_failure_with_its_attempts_below_it() {
     let job = site.ran("python job.py in/ -o out/b --max-attempts 3");
     let html = site.page(&format!("/ui/jobs/{job}"));
     assert_eq!(html.matches("class=\"failure").count(), 1, "{html}");
-    assert!(html.matches("invalid literal").count() <= 2 && !html.contains(" waiting"), "{html}");
+    assert!(html.matches("invalid literal").count() <= 3 && !html.contains(" waiting"), "{html}");
 }
 
 #[test]

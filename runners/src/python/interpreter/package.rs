@@ -87,7 +87,7 @@ const EMBEDDED: Programs = package!(
     "_script/": "__init__" "assignments" "bytecode" "context" "digests" "effects" "expressions" "failures" "generators"
         "holdings" "known_libraries" "literals" "logs" "masking" "memory" "module_values" "modules" "off_path" "process"
         "reach" "references" "scopes" "settings" "subscripts" "user_warnings" "values" "variables";
-    "_task/": "__init__" "figures" "frames" "intake" "output" "pairs" "position" "profile" "raised" "shuffle" "streams"
-        "task" "tracebacks" "views" "writer";
+    "_task/": "__init__" "figures" "frames" "intake" "output" "pairs" "position" "profile" "raised" "shuffle"
+        "source_lines" "streams" "task" "tracebacks" "views" "writer";
     "_worker/": "__init__" "actor" "again" "classes" "input" "main" "names" "plan" "raised" "released" "serve";
 );

@@ -7,6 +7,7 @@ use gristmill_engine::error::Advice;
 use gristmill_engine::format::records;
 use gristmill_engine::row::{Batch, Value};
 use gristmill_engine::runner::{Counters, FileEnd};
+use gristmill_engine::stats::counters::COUNTED_RECORDS;
 use gristmill_engine::steps::Join;
 use gristmill_engine::totals::Table;
 
@@ -39,6 +40,8 @@ pub(crate) struct Outlet {
     /// The number of records for [`End::Count`], the state of the random generator for [`End::Shuffle`], or the [extra
     /// bytes](Join::EXTRA_BYTES_COUNTER) for [`End::Side`].
     number: u64,
+    /// Whether the task's counters keep [`COUNTED_RECORDS`], which the outlet or an interpreter sets.
+    pub(crate) reports_count: bool,
     /// Set for [`End::Columns`]. It then takes all records.
     pub(crate) census: Option<Census>,
     /// Set for [`End::Totals`].
@@ -484,7 +487,11 @@ impl Outlet {
         if self.end == End::Count {
             let mut count = Vec::new();
             tags::write(&Value::Int(self.number.into()), mark::LIST, &mut count);
+            *counters.entry(COUNTED_RECORDS.into()).or_default() += self.number as i64;
             self.value(&count, out);
+        }
+        if !self.reports_count {
+            counters.remove(COUNTED_RECORDS);
         }
 
         if let Some(census) = &self.census {

@@ -60,6 +60,10 @@ pub(crate) struct Plan {
     /// Whether the job belongs to `write_to`, whose caller commits the sink.
     #[serde(default)]
     pub(crate) feeds_sink: bool,
+    /// Whether the job's counters hold the result of `count`, for the pages of a cluster. The packages of earlier
+    /// releases would take that counter for one of the user's.
+    #[serde(default)]
+    pub(crate) reports_count: bool,
     /// The argument of `take`: tasks may stop after this many records.
     take: Option<u64>,
     /// The branches of a union that may stop after `take` records too, by `function_name`.

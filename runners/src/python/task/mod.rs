@@ -538,8 +538,9 @@ impl<'t> Task<'t> {
         let traceback = if self.logs_traceback { words.clone() } else { Vec::new() };
         let failure = interpreter.failed(what, words);
         interpreter.log(self.observer, &self.name);
-        if let Some(data) = &exception {
-            self.job_observer.exception(&self.name, self.earlier_attempts, data);
+        // This also marks the next lines of the log as a traceback.
+        if exception.is_some() || !traceback.is_empty() {
+            self.job_observer.exception(&self.name, self.earlier_attempts, &exception.unwrap_or_default());
         }
         for line in &traceback {
             self.observer.log(&self.name, line);

@@ -12,6 +12,8 @@ use serde::Deserialize;
 const MAX_LINES: usize = 100;
 /// Maximum number of attempts whose tracebacks are collected at a time.
 const MAX_ATTEMPTS: usize = 1_000;
+/// Leading bytes of an attempt's message to look for in the job's error, which may truncate the message.
+const QUOTED_BYTES: usize = 500;
 
 /// The fields of `described` in python/gristmill/_task/raised.py that are meant for people.
 #[derive(Debug, Default, Deserialize)]
@@ -48,8 +50,7 @@ impl Exception {
         }
     }
 
-    /// The record is left out unless `shows_record` is set.
-    pub(super) fn markup(&self, shows_record: bool) -> Markup {
+    pub(super) fn markup(&self) -> Markup {
         html! {
             @if !self.traceback.is_empty() {
                 h3 { "Traceback" }
@@ -57,11 +58,7 @@ impl Exception {
             }
             @if !self.record.is_empty() {
                 h3 { "Record" }
-                @if shows_record {
-                    pre #record tabindex="0" { (self.record) }
-                } @else {
-                    p.hint { "Only those who may read the job's input see it." }
-                }
+                pre #record tabindex="0" { (self.record) }
             }
         }
     }
@@ -69,8 +66,8 @@ impl Exception {
 
 /// Whether a job's error quotes the last line of an attempt.
 fn is_quoted(last_line: &str, message: &str) -> bool {
-    let error = last_line.trim_start_matches("failed: ");
-    message.contains(&error[..error.floor_char_boundary(super::failures::QUOTED_CHARS)])
+    let error = last_line.strip_prefix("failed: ").unwrap_or(last_line);
+    message.contains(&error[..error.floor_char_boundary(QUOTED_BYTES)])
 }
 
 #[cfg(test)]
@@ -78,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_exception_that_failed_the_job_is_shown_and_its_record_only_to_readers_of_the_input() {
+    fn only_the_exception_that_failed_the_job_is_shown() {
         let failure = |error: &str| api::LogLine {
             kind: Kind::Failure.into(),
             line: format!("failed: {error}"),
@@ -91,10 +88,7 @@ mod tests {
             exception.read(failure(error), "map 0 failed 4 times, last error: KeyError");
         }
 
-        let shows_record = true;
-        let for_reader = exception.markup(shows_record).0;
-        let for_others = exception.markup(!shows_record).0;
-        assert!(for_reader.contains("trace of KeyError") && for_reader.contains("record of KeyError"), "{for_reader}");
-        assert!(for_others.contains("trace of KeyError") && !for_others.contains("record of"), "{for_others}");
+        let page = exception.markup().0;
+        assert!(page.contains("trace of KeyError") && page.contains("record of KeyError"), "{page}");
     }
 }

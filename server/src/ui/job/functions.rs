@@ -72,10 +72,9 @@ fn table(functions: &[&Function], total_ms: u64) -> Markup {
 }
 
 fn row(function: &Function, total_ms: u64) -> Markup {
-    let (name, place) = match function.name.split_once(" (") {
-        Some((name, place)) => (name, place.trim_end_matches(')')),
-        None => (function.name.as_str(), ""),
-    };
+    // The name of a function has no space, whatever the name of its file.
+    let name_and_place = function.name.strip_suffix(')').and_then(|name| name.split_once(" ("));
+    let (name, place) = name_and_place.unwrap_or((&function.name, ""));
     let slowest_line = function.lines.first().map(|line| line.name.as_str()).filter(|line| *line != place);
     html! {
         tr {

@@ -4,6 +4,7 @@
 
 pub(crate) mod attempts;
 mod bars;
+mod causes;
 mod curves;
 mod exception;
 mod failures;
@@ -23,7 +24,7 @@ use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
 use super::jobs::{self, short_id};
-use super::{Sections, Visitor, assets, button, confirmed_button, duration, encoded, size, time};
+use super::{Sections, Visitor, assets, duration, encoded, size, time};
 use crate::trace::names::Caption;
 use crate::trace::remaining::remaining_text;
 use crate::trace::report::Report;
@@ -73,7 +74,7 @@ pub(crate) fn sections(view: &View<'_>) -> Sections {
     let caption = Caption::of(view.job);
     let command = html! {
         // Only its script can submit the job of a Dataset.
-        @if caption.is_none() {
+        @if caption.is_none() && view.job.withheld.is_empty() {
             h2 { "Command" }
             pre.command.card tabindex="0" { code { (command) } }
         }
@@ -114,7 +115,11 @@ pub(super) fn heading(job: &api::JobStatus, visitor: Option<&Visitor>, tab: &str
         tabs.retain(|(suffix, _)| !matches!(*suffix, "/tasks" | "/segments"));
     }
 
-    let may_cancel = visitor.is_some_and(|visitor| visitor.may_for_owner("jobs.cancel", &job.principal));
+    if !job.withheld.is_empty() {
+        tabs.retain(|(suffix, _)| *suffix != "/log");
+    }
+
+    let manager = visitor.filter(|visitor| visitor.may_for_owner("jobs.cancel", &job.principal));
     html! {
         div.title {
             h1 {
@@ -125,8 +130,8 @@ pub(super) fn heading(job: &api::JobStatus, visitor: Option<&Visitor>, tab: &str
                 }
             }
             (jobs::badge(job))
-            @if may_cancel {
-                div.actions { (actions(job)) }
+            @if let Some(visitor) = manager {
+                div.actions { (actions(job, visitor)) }
             }
         }
         @if visitor.is_some() {
@@ -136,6 +141,9 @@ pub(super) fn heading(job: &api::JobStatus, visitor: Option<&Visitor>, tab: &str
                     a href=(format!("/ui/jobs/{}{suffix}", job.id)) aria-current=[current] { (name) }
                 }
             }
+        }
+        @if !job.withheld.is_empty() {
+            p.hint #withheld { "Note: " (job.withheld) "." }
         }
     }
 }
@@ -147,7 +155,7 @@ fn facts(view: &View<'_>) -> Markup {
     let default_spec = api::JobSpec::default();
     let spec = job.spec.as_ref().unwrap_or(&default_spec);
     let ended_ms = if view.has_ended() { job.ended_ms } else { view.now_ms };
-    let time_left = remaining_text(job, view.trace, view.now_ms);
+    let time_left = remaining_text(job);
     let elapsed_label = if view.has_ended() { "Took" } else { "Elapsed" };
     let elapsed_ms = ended_ms.saturating_sub(job.submitted_ms);
     let submitted = html! {
@@ -219,15 +227,15 @@ fn link(view: &View<'_>, id: &str) -> Markup {
     }
 }
 
-fn actions(job: &api::JobStatus) -> Markup {
+fn actions(job: &api::JobStatus, visitor: &Visitor) -> Markup {
     let url = |action| format!("/ui/jobs/{}/{action}", job.id);
     let can_retry = matches!(job.state(), api::JobState::Failed | api::JobState::Cancelled) && job.parent.is_empty();
     html! {
         @if job.state() < api::JobState::Committing {
-            (confirmed_button(&url("cancel"), "Cancel", "Cancel this job?"))
+            (visitor.confirmed_button(&url("cancel"), "Cancel", "Cancel this job?"))
         }
         @if can_retry {
-            (button(&url("retry"), "Retry"))
+            (visitor.button(&url("retry"), "Retry"))
         }
     }
 }

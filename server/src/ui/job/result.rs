@@ -5,8 +5,8 @@ use gristmill_proto::v1 as api;
 use maud::{Markup, html};
 
 use super::View;
-use crate::ui::jobs::is_temporary;
-use crate::ui::{data, size};
+use crate::trace::records::{is_temporary, result_text};
+use crate::ui::data;
 
 /// The outcome of reading the beginning of a result.
 pub(crate) enum Preview {
@@ -26,15 +26,18 @@ pub(super) fn result(view: &View<'_>) -> Markup {
     let output = job.spec.as_ref().map_or("", |spec| &spec.output);
     let preview = if is_temporary(output) { None } else { view.preview };
     let is_refused = matches!(preview, Some(Preview::Refused(_)));
-    let offers_files = view.has_links() && !is_temporary(output) && !is_refused;
+    let offers_files = view.has_links() && !is_temporary(output) && !is_refused && job.withheld.is_empty();
     html! {
         div.title {
             h2 { "Result" }
             p #written {
-                (counted(job.output_records, "record")) ", " (size(job.output_bytes))
+                (result_text(job))
                 @if !output.is_empty() && !is_temporary(output) {
                     ", in "
                     strong { (output) }
+                }
+                @if is_temporary(output) {
+                    ", for the Python program"
                 }
                 @if job.bad_records > 0 {
                     "; " (counted(job.bad_records, "bad record")) " skipped"

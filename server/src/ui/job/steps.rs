@@ -9,7 +9,7 @@ use gristmill_proto::v1 as api;
 use maud::{Markup, html};
 
 use crate::trace::names::Caption;
-use crate::trace::report::step_result;
+use crate::trace::records::step_results;
 use crate::ui::{duration, size};
 
 /// Width of a box in pixels. `HEIGHT` is its height, and `PITCH` the distance between the left edges of adjacent boxes.
@@ -99,7 +99,7 @@ pub(super) fn steps(job: &api::JobStatus, caption: &Caption, has_links: bool) ->
                         }
                     }
                     tbody {
-                        @for (index, step) in job.steps.iter().enumerate() {
+                        @for (index, (step, result)) in job.steps.iter().zip(step_results(job)).enumerate() {
                             @let state = state(job, step);
                             tr {
                                 th scope="row" { (step.name) }
@@ -112,7 +112,7 @@ pub(super) fn steps(job: &api::JobStatus, caption: &Caption, has_links: bool) ->
                                         small { (step.note) }
                                     }
                                 }
-                                td { (step_result(step)) }
+                                td { (result) }
                                 td {
                                     @if step.duration_ms > 0 {
                                         (duration(step.duration_ms))

@@ -87,30 +87,3 @@ fn attempts_are_encoded_as_numbers() {
     let later: serde_json::Value = serde_json::from_str(&tasks(&status, &trace, 1, 60, 1..2)).unwrap();
     assert_eq!((&later["workers"], &later["anew"]), (&json!(null), &json!(false)));
 }
-
-#[test]
-fn messages_are_split_into_place_and_error() {
-    for (message, place, error) in [
-        ("map task 7 failed in a.txt near byte 0: E: x; last line of stderr: E: x", "a.txt near byte 0", "E: x"),
-        ("reduce task 1 failed: exit 1; last line of stderr: no", "", "exit 1; last line of stderr: no"),
-        ("bad record in a.txt at byte 4: no tab", "a.txt at byte 4", "no tab"),
-        ("the store failed: timeout", "", "the store failed: timeout"),
-    ] {
-        assert_eq!(failures::Message::of(message), failures::Message { place, error });
-    }
-}
-
-#[test]
-fn errors_that_differ_only_in_their_data_have_one_cause() {
-    for (one, other, same) in [
-        ("KeyError: 'a' (job.py, line 3, in map), at 'a'", "KeyError: 'b' (job.py, line 3, in map), at 'b'", true),
-        ("KeyError: 'a' (job.py, line 3, in map)", "KeyError: 'a' (job.py, line 4, in map)", false),
-        ("KeyError: 'a' (job.py, line 3, in map)", "TypeError: 'a' (job.py, line 3, in map)", false),
-        ("no tab; it begins with 'rye'", "no tab; it begins with 'corn'", true),
-        ("cannot write /tmp/17", "cannot write /tmp/230", true),
-        ("cannot write /tmp/17", "cannot read /tmp/17", false),
-    ] {
-        let cause = |message: &str| failures::Message::of(message).cause();
-        assert_eq!(cause(one) == cause(other), same, "{one}, {other}");
-    }
-}

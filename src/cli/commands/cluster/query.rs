@@ -13,12 +13,11 @@ use crate::cli::output::report::shown_counters;
 use crate::cli::output::{Failure, format, output, stdout, table};
 use gristmill_cluster::control::figures;
 use gristmill_engine::sizes::{Size, counted};
-use gristmill_server::dates::now_ms;
 use gristmill_server::net::grpc_status;
-use gristmill_server::trace::Trace;
 use gristmill_server::trace::names::{Caption, name};
+use gristmill_server::trace::records::{result_records, step_results};
 use gristmill_server::trace::remaining::remaining_text;
-use gristmill_server::trace::report::{app, state, step_result};
+use gristmill_server::trace::report::{app, state};
 
 pub(super) fn commands(program: &str, root: Command) -> Command {
     let id =
@@ -111,6 +110,7 @@ fn as_json(job: &api::JobStatus) -> Value {
         "id": job.id, "app": app(job), "state": state(job), "user": job.principal, "inputs": spec.inputs,
         "output": spec.output, "submitted_ms": job.submitted_ms, "started_ms": job.started_ms, "ended_ms": job.ended_ms,
         "maps": counts(job.maps.as_ref()), "reduces": counts(job.reduces.as_ref()), "input_bytes": job.input_bytes,
+        "withheld": job.withheld,
         "bad_records": job.bad_records, "output_records": job.output_records, "output_bytes": job.output_bytes,
         "counters": shown_counters(job), "error": error, "retry_of": job.retry_of, "next": job.next,
         "notices": job.notices, "name": name(job), "functions": figures::summed(&job.functions),
@@ -155,7 +155,7 @@ pub(super) fn jobs(matches: &ArgMatches) -> Result<(), Failure> {
                     vec![job.id.clone(), app(job), state(job), tasks(job.maps.as_ref()), tasks(job.reduces.as_ref())];
                 if format == "wide" {
                     let output = job.spec.as_ref().map(|spec| spec.output.clone()).unwrap_or_default();
-                    row.extend([job.principal.clone(), output, job.output_records.to_string()]);
+                    row.extend([job.principal.clone(), output, records(job)]);
                 }
                 if has_names {
                     row.push(own_name(job).unwrap_or_default());
@@ -177,6 +177,11 @@ fn own_name(job: &api::JobStatus) -> Option<String> {
     if is_of_app { None } else { Some(one_line(&name)) }
 }
 
+/// The number of records in a job's result. Empty if it is not known.
+fn records(job: &api::JobStatus) -> String {
+    result_records(job).map(|records| records.to_string()).unwrap_or_default()
+}
+
 fn state_text(job: &api::JobStatus) -> String {
     let spec = job.spec.clone().unwrap_or_default();
     let mut command_line = vec![app(job)];
@@ -190,20 +195,20 @@ fn state_text(job: &api::JobStatus) -> String {
         ("name", own_name(job).unwrap_or_default()),
         ("app", command_line.join(" ")),
         ("state", state(job)),
-        ("time left", remaining_text(job, &Trace::default(), now_ms()).unwrap_or_default()),
+        ("time left", remaining_text(job).unwrap_or_default()),
         ("inputs", spec.inputs.join(" ")),
         ("output", spec.output),
         ("maps", tasks(job.maps.as_ref())),
         ("reduces", tasks(job.reduces.as_ref())),
-        ("records", job.output_records.to_string()),
+        ("records", records(job)),
     ];
     if job.bad_records > 0 {
         rows.push(("bad records", job.bad_records.to_string()));
     }
 
-    for step in &job.steps {
+    for (step, result) in job.steps.iter().zip(step_results(job)) {
         if step.rounds > 0 {
-            rows.push(("step", format!("{}: {}", step.name, step_result(step))));
+            rows.push(("step", format!("{}: {result}", step.name)));
         }
     }
     if let Some(pass) = &job.pass {
@@ -219,6 +224,7 @@ fn state_text(job: &api::JobStatus) -> String {
         rows.push(("error", error.message.clone()));
         rows.push(("next step", error.next_step.clone()));
     }
+    rows.push(("note", job.withheld.clone()));
 
     rows.retain(|(_, value)| !value.is_empty());
     let cells: Vec<_> = rows.into_iter().map(|(name, value)| vec![name.to_string(), value]).collect();

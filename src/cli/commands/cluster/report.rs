@@ -13,7 +13,7 @@ pub(super) fn text(report: &Report) -> String {
         ("app", report.app.clone()),
         ("state", format!("{} after {}", report.state, seconds(report.took_ms))),
         ("input", Size(report.input_bytes).to_string()),
-        ("output", format!("{}, {}", counted(report.output_records, "record"), Size(report.output_bytes))),
+        ("output", report.result.clone()),
         (
             "overhead",
             format!("planned in {}, published in {}", seconds(report.planning_ms), seconds(report.publishing_ms)),

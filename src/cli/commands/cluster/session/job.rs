@@ -15,8 +15,6 @@ use gristmill_engine::sync::lock;
 use gristmill_proto::v1 as api;
 use gristmill_proto::v1::jobs_client::JobsClient;
 use gristmill_proto::v1::log_line::Kind;
-use gristmill_server::dates::now_ms;
-use gristmill_server::trace::Trace;
 use gristmill_server::trace::remaining::remaining_text;
 use gristmill_server::trace::report::state;
 use serde_json::{Value, json};
@@ -203,7 +201,7 @@ fn progress(status: &api::JobStatus) -> String {
             text += &format!(", {name} {}/{}", tasks.done, tasks.total);
         }
     }
-    if let Some(left) = remaining_text(status, &Trace::default(), now_ms()) {
+    if let Some(left) = remaining_text(status) {
         text += &format!("; left: {left}");
     }
     for (name, count) in status.all_counters() {

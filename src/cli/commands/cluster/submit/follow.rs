@@ -6,7 +6,8 @@ use gristmill_engine::output::commit::BAD_RECORDS;
 use gristmill_engine::output::table::bad_records_of;
 use gristmill_engine::sizes::counted;
 use gristmill_proto::v1 as api;
-use gristmill_server::trace::report::{app, state, step_result};
+use gristmill_server::trace::records::{result_records, step_results};
+use gristmill_server::trace::report::{app, state};
 use serde_json::json;
 use tokio::signal::unix::Signal;
 
@@ -41,7 +42,10 @@ pub(super) fn follow(
 ) -> Result<(), Failure> {
     let status = completed(program, channel, job, reporting, interrupts)?;
     if reporting.is_verbose || reporting.json {
-        for note in &notes::read(program, channel.clone(), job)? {
+        let may_read_logs = status.withheld.is_empty();
+        let notes =
+            if may_read_logs { notes::read(program, channel.clone(), job)? } else { vec![status.withheld.clone()] };
+        for note in &notes {
             reporting.note(note);
         }
         report(&status, reporting)?;
@@ -57,18 +61,20 @@ pub(super) fn follow(
 
 /// Prints the result of a completed job. The JSON fields have the same meaning as in `run --json`.
 fn report(status: &api::JobStatus, reporting: &mut Reporting) -> Result<(), Failure> {
-    for step in &status.steps {
+    for (step, result) in status.steps.iter().zip(step_results(status)) {
         if !step.note.is_empty() {
             reporting.note(&step.note);
         }
         if status.steps.len() > 1 {
-            reporting.log(&format!("step {}: {}", step.name, step_result(step)));
+            reporting.log(&format!("step {}: {result}", step.name));
         }
     }
 
     let output = status.spec.as_ref().map_or("", |spec| &spec.output);
     let counters = shown_counters(status);
-    reporting.log(&format!("wrote {} to {output}", counted(status.output_records, "record")));
+    let written = result_records(status).map_or("its result".into(), |records| counted(records, "record"));
+    let place = if output.is_empty() { String::new() } else { format!(" to {output}") };
+    reporting.log(&format!("wrote {written}{place}"));
     if status.bad_records > 0 {
         let bad = counted(status.bad_records, "bad record");
         let list = bad_records(status);
