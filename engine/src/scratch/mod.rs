@@ -45,6 +45,15 @@ pub trait Mapping: Send + Sync {
     }
 }
 
+/// Lets libraries use a mapping as bytes.
+pub struct MappedBytes(pub Arc<dyn Mapping>);
+
+impl AsRef<[u8]> for MappedBytes {
+    fn as_ref(&self) -> &[u8] {
+        self.0.bytes()
+    }
+}
+
 impl Mapping for Vec<u8> {
     fn bytes(&self) -> &[u8] {
         self

@@ -100,7 +100,7 @@ impl Master {
         let routes = master_services
             .public(Routes::default())
             .add_service(apps.clone().service())
-            .add_service(files.service())
+            .add_service(files.service(master_services.clone()))
             .add_service(health::reflection()?)
             .add_service(peers::service(node.log().clone()))
             .add_service(admin::forwarding(node.log().clone(), gathering, token, Some(channels.clone())))

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use gristmill_cluster::store::{Error, Kind, Meta, Name, PAGE, Page, Publish, Store, Version};
-use gristmill_engine::scratch::Mapping;
+use gristmill_engine::scratch::{MappedBytes, Mapping};
 use object_store::aws::AmazonS3;
 use object_store::azure::MicrosoftAzure;
 use object_store::gcp::GoogleCloudStorage;
@@ -137,13 +137,7 @@ pub(super) fn meta_of(meta: &ObjectMeta) -> Meta {
 
 /// The bytes of a mapping, without copying them.
 pub(super) fn shared(bytes: Arc<dyn Mapping>) -> Bytes {
-    struct Owner(Arc<dyn Mapping>);
-    impl AsRef<[u8]> for Owner {
-        fn as_ref(&self) -> &[u8] {
-            self.0.bytes()
-        }
-    }
-    Bytes::from_owner(Owner(bytes))
+    Bytes::from_owner(MappedBytes(bytes))
 }
 
 impl Objects {

@@ -6,10 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use gristmill_cluster::control::rights::Principal;
-use gristmill_cluster::store::{Error, Kind, Name, READ, Store as _, read};
+use gristmill_cluster::store::{Error, Kind, Name, READ, Store as _, latest_content};
 use gristmill_engine::codec::Compression;
 use gristmill_engine::output::commit::{Manifest, PartEntry, SUCCESS};
-use gristmill_engine::output::table::MAX_MANIFEST;
 use gristmill_engine::row::OutputFormat;
 use gristmill_proto::v1 as api;
 use gristmill_proto::v1::part_header::Concatenation;
@@ -19,10 +18,10 @@ use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
+use super::outputs::MANIFEST_GROWTH;
 use super::{Data, PIECE, status, with_retries};
 use crate::api::budget::Share;
 use crate::api::services::api_status;
-use crate::store::Shared;
 
 /// A stream of chunks to a client.
 pub(crate) type Pieces = Pin<Box<dyn Stream<Item = Result<api::Chunk, Status>> + Send>>;
@@ -33,8 +32,6 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_QUEUED_CHUNKS: usize = 4;
 /// Size of one read, in bytes, when a download cannot reserve memory for full-size reads.
 const SMALL_READ: u64 = 128 << 10;
-/// Memory that a parsed manifest and its text take together, as a multiple of its stored size.
-const MANIFEST_GROWTH: u64 = 3;
 
 /// The objects that a download sends.
 enum Content {
@@ -195,13 +192,7 @@ impl Data {
         let output = job.spec.as_ref().map(|spec| spec.output.clone()).unwrap_or_default();
         let output = Name::new(output).map_err(status)?;
         let gone = |why: &str| Status::not_found(format!("the result of job {} in {output} {why}", job.id));
-        let name = output.join(SUCCESS).map_err(status)?;
-        let bytes = with_retries(|| self.store.head(&name)).await.map_or(0, |meta| meta.len);
-        let _memory = self.memory(who, bytes.saturating_mul(MANIFEST_GROWTH))?;
-        let manifest = match manifest(&self.store, &name).await {
-            Err(e) if e.kind == Kind::NotFound => return Err(gone("has been removed")),
-            manifest => manifest.map_err(status)?,
-        };
+        let (manifest, _memory) = self.manifest(who, &output).await?.ok_or_else(|| gone("has been removed"))?;
 
         // Fail if another job has since written the output. Appending jobs are exempt: their result is the table's
         // current content, including later appends.
@@ -221,8 +212,33 @@ impl Data {
             }
         };
 
+        self.download_parts(who, output, parts)
+    }
+
+    /// Starts the download of all parts that an output lists.
+    pub(super) async fn download_output(&self, who: &Principal, output: Name) -> Result<Pieces, Status> {
+        let no_output = || Status::not_found(format!("{output} is not the output of a job: it has no {SUCCESS}"));
+        let (manifest, _memory) = self.manifest(who, &output).await?.ok_or_else(no_output)?;
+        self.download_parts(who, output, &manifest.parts)
+    }
+
+    fn download_parts(&self, who: &Principal, output: Name, parts: &[PartEntry]) -> Result<Pieces, Status> {
         let paths = parts.iter().map(|part| part.name.clone()).collect();
         self.start_download(who, Content::Parts { output, paths, concatenation: concatenation(parts) })
+    }
+
+    /// The manifest of an output, and the memory that is reserved for it. `None` if there is none.
+    async fn manifest(&self, who: &Principal, output: &Name) -> Result<Option<(Manifest, Option<Share>)>, Status> {
+        let name = output.join(SUCCESS).map_err(status)?;
+        let len = with_retries(|| self.store.head(&name)).await.map_or(0, |meta| meta.len);
+        let memory = self.memory(who, len.saturating_mul(MANIFEST_GROWTH))?;
+        let bytes = match with_retries(|| latest_content(&self.store, &name)).await {
+            Err(e) if e.kind == Kind::NotFound => return Ok(None),
+            bytes => bytes.map_err(status)?,
+        };
+
+        let manifest = Manifest::from_bytes(&bytes).map_err(|e| Status::data_loss(format!("{name}: {e}")))?;
+        Ok(Some((manifest, memory)))
     }
 }
 
@@ -241,22 +257,4 @@ fn concatenation(parts: &[PartEntry]) -> Concatenation {
 
     let has_folders = parts.iter().any(|part| part.name.contains('/'));
     if has_folders { Concatenation::Inexact } else { Concatenation::Exact }
-}
-
-async fn manifest(store: &Shared, name: &Name) -> Result<Manifest, Error> {
-    let bytes = with_retries(|| async {
-        let mut content = Vec::new();
-        let reading = read(store, name, |bytes| {
-            content.extend_from_slice(bytes);
-            if content.len() as u64 > MAX_MANIFEST {
-                return Err(Error::new(Kind::Corrupt, format!("{name} is too large for a job's manifest")));
-            }
-            Ok(())
-        });
-        reading.await?;
-        Ok(content)
-    });
-
-    let bytes = bytes.await?;
-    Manifest::from_bytes(&bytes).map_err(|e| Error::new(Kind::Corrupt, format!("{name}: {e}")))
 }

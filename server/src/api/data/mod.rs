@@ -1,10 +1,15 @@
 //! `gristmill.v1.Data`: lets clients list, read, write and remove files of the cluster's store. Any master can serve
 //! these calls, because they do not go through the replicated log.
 //!
-//! `upload` receives files, and `download` sends them. Files below `.gristmill` belong to the cluster: clients can neither see
-//! nor change them.
+//! `list` lists files, `upload` receives them, `download` sends them, and `remove` deletes them. `outputs` protects the
+//! lists of parts that jobs have written. Files below `.gristmill` belong to the cluster: clients can neither see nor
+//! change them.
 
 mod download;
+mod list;
+mod outputs;
+mod partitions;
+mod remove;
 mod upload;
 
 use std::collections::BTreeMap;
@@ -17,38 +22,29 @@ use std::time::Duration;
 use gristmill_cluster::control::rights::Principal;
 use gristmill_cluster::node;
 use gristmill_cluster::node::master::{ApiError, Code, MasterNode};
-use gristmill_cluster::store::{Error, Kind, Meta, Name, Pattern, Store as _, list_all};
-use gristmill_engine::output::commit::SUCCESS;
+use gristmill_cluster::store::{Error, Kind, Name, Store as _, list_all};
 use gristmill_engine::scratch::map_file;
 use gristmill_proto::v1 as api;
 use gristmill_proto::v1::data_server::DataServer;
 use gristmill_proto::v1::put_request::Part;
 use gristmill_raft::tokio::TokioRuntime;
-use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::budget::Budgets;
 use super::guard::who;
-use super::services::api_status;
+use super::services::{Master, api_status};
 use crate::net::grpc_status;
 use crate::net::listener::bounds;
 use crate::store::Shared;
 use crate::world::World;
 pub(crate) use download::Pieces;
+pub use partitions::care_job;
 
 /// Maximum bytes of content in one message.
 pub const PIECE: usize = 1 << 20;
-/// Maximum objects examined for one page of a listing.
-const MAX_SCANNED: usize = 20_000;
-/// Files in one page of a listing, if the request names no size.
-const DEFAULT_PAGE_SIZE: usize = 1000;
-/// Maximum files in one page of a listing.
-const MAX_PAGE_SIZE: usize = 10_000;
-/// Maximum number of invalid keys that one page of a listing reports as skipped.
-const MAX_LEFT_OUT: usize = 100;
-/// Maximum concurrent deletions.
-const MAX_DELETIONS: usize = 16;
+/// Maximum concurrent calls to the store for one request.
+const MAX_CALLS: usize = 16;
 /// How long the total size of a user's files is cached, for quota checks.
 const USAGE_LIFETIME: Duration = Duration::from_secs(30);
 /// Prefix of the cluster's own files.
@@ -67,6 +63,12 @@ pub struct Data {
     node: MasterNode<World>,
     /// Cache of the storage used by each user who has a quota.
     stored: Arc<Mutex<UsageCache>>,
+}
+
+/// The gRPC service. It needs the master to submit the job that drops a partition.
+pub struct Service {
+    data: Data,
+    master: Master,
 }
 
 pub(crate) fn status(e: Error) -> Status {
@@ -91,10 +93,6 @@ fn parse_name(name: &str) -> Result<Name, Status> {
 
 fn is_reserved(name: &str) -> bool {
     name.starts_with(RESERVED_PREFIX)
-}
-
-fn file_info(name: &Name, meta: &Meta) -> api::FileInfo {
-    api::FileInfo { name: name.to_string(), bytes: meta.len, crc32c: None, modified_ms: meta.modified_ms }
 }
 
 /// Retries an operation until it succeeds, fails permanently, or runs out of attempts.
@@ -192,103 +190,8 @@ impl Data {
         api_status(why)
     }
 
-    pub fn service(self) -> DataServer<Self> {
-        DataServer::new(self)
-    }
-
-    async fn page(&self, request: &api::ListDataRequest) -> Result<api::ListDataResponse, Status> {
-        let pattern = Pattern::new(&request.pattern).map_err(|e| Status::invalid_argument(e.text))?;
-        let page_size = match request.page_size {
-            0 => DEFAULT_PAGE_SIZE,
-            requested => MAX_PAGE_SIZE.min(requested as usize),
-        };
-        let mut after = match request.page_token.as_str() {
-            "" => None,
-            token => Some(Name::new(token).map_err(|_| Status::invalid_argument("the page token is invalid"))?),
-        };
-
-        let mut files = Vec::new();
-        let mut left_out = Vec::new();
-        let mut scanned = 0;
-
-        loop {
-            let page = with_retries(|| self.store.list(pattern.prefix(), after.as_ref())).await.map_err(status)?;
-            let last = page.objects.last().map(|(name, _)| name.clone());
-            let room = MAX_LEFT_OUT.saturating_sub(left_out.len());
-            left_out.extend(page.left_out.into_iter().take(room));
-            scanned += page.objects.len();
-
-            for (name, meta) in &page.objects {
-                if pattern.matches(name) && !is_reserved(name.as_str()) {
-                    files.push(file_info(name, meta));
-                }
-                if files.len() == page_size {
-                    let more = page.more || last.as_ref() != Some(name);
-                    let next_page_token = if more { name.to_string() } else { String::new() };
-                    return Ok(api::ListDataResponse { files, next_page_token, left_out, ..Default::default() });
-                }
-            }
-
-            match last {
-                Some(last) if page.more && scanned < MAX_SCANNED => after = Some(last),
-                Some(last) if page.more => {
-                    return Ok(api::ListDataResponse {
-                        files,
-                        next_page_token: last.to_string(),
-                        left_out,
-                        ..Default::default()
-                    });
-                }
-                _ => {
-                    return Ok(api::ListDataResponse {
-                        files,
-                        next_page_token: String::new(),
-                        left_out,
-                        ..Default::default()
-                    });
-                }
-            }
-        }
-    }
-
-    async fn remove(&self, request: &api::RemoveDataRequest) -> Result<u64, Status> {
-        let name = parse_name(request.name.trim_end_matches('/'))?;
-        let gone = || Status::not_found(format!("{name}: no such file"));
-        if !request.recursive {
-            let names_file = !request.name.ends_with('/');
-            return match with_retries(|| self.store.head(&name)).await {
-                Ok(_) if names_file => {
-                    with_retries(|| self.store.delete(&name, None)).await.map_err(status)?;
-                    Ok(1)
-                }
-                Err(e) if e.kind != Kind::NotFound => Err(status(e)),
-                _ => {
-                    let below = self.store.list(&name.below(), None).await.map_err(status)?;
-                    if below.objects.is_empty() {
-                        return Err(gone());
-                    }
-                    Err(Status::failed_precondition(format!("{name} is a folder; remove it with -r")))
-                }
-            };
-        }
-
-        let below = &name.below();
-        let found = with_retries(|| list_all(&self.store, below)).await.map_err(status)?;
-        let mut names: Vec<Name> = found.into_iter().map(|(name, _)| name).collect();
-        if self.exists(&name).await {
-            names.push(name.clone());
-        }
-        if names.is_empty() {
-            return Err(gone());
-        }
-
-        // Delete the success markers first, so that a half-deleted output never looks complete.
-        let is_marker = |name: &Name| name.as_str().rsplit('/').next() == Some(SUCCESS);
-        let (success, rest): (Vec<Name>, Vec<Name>) = names.into_iter().partition(is_marker);
-        let files = (success.len() + rest.len()) as u64;
-        self.delete_all(success).await.map_err(status)?;
-        self.delete_all(rest).await.map_err(status)?;
-        Ok(files)
+    pub fn service(self, master: Master) -> DataServer<Service> {
+        DataServer::new(Service { data: self, master })
     }
 
     /// Whether an object exists. False if the store cannot tell.
@@ -296,52 +199,7 @@ impl Data {
         with_retries(|| self.store.head(name)).await.is_ok()
     }
 
-    async fn delete_all(&self, names: Vec<Name>) -> Result<(), Error> {
-        let mut names = names.into_iter();
-        let mut deleting = JoinSet::new();
-        loop {
-            while deleting.len() < MAX_DELETIONS {
-                let Some(name) = names.next() else { break };
-                let store = self.store.clone();
-                deleting.spawn(async move { with_retries(|| store.delete(&name, None)).await });
-            }
-
-            match deleting.join_next().await {
-                None => return Ok(()),
-                Some(Err(e)) => return Err(Error::new(Kind::Retryable, e.to_string())),
-                Some(Ok(done)) => done?,
-            }
-        }
-    }
-}
-
-impl api::data_server::Data for Data {
-    type GetStream = Pieces;
-
-    async fn list(&self, request: Request<api::ListDataRequest>) -> Result<Response<api::ListDataResponse>, Status> {
-        let who = who(&request)?;
-        let mut request = request.into_inner();
-        if request.pattern.is_empty() && !self.node.may_read(&who, "") {
-            request.pattern = who.prefix.to_string();
-        }
-
-        let pattern = Pattern::new(&request.pattern).map_err(|e| Status::invalid_argument(e.text))?;
-        // Also accept the name of the user's own folder without its trailing slash.
-        let may_list =
-            |prefix: &str| self.node.may_read(&who, prefix) || self.node.may_read(&who, &format!("{prefix}/"));
-        if !may_list(pattern.prefix()) {
-            return Err(self.refuse(&who, "Data/List", &request.pattern));
-        }
-
-        let mut page = self.page(&request).await?;
-        page.files.retain(|file| self.node.may_read(&who, &file.name));
-        page.left_out.retain(|key| self.node.may_read(&who, key));
-        Ok(Response::new(page))
-    }
-
-    async fn put(&self, request: Request<Streaming<api::PutRequest>>) -> Result<Response<api::FileInfo>, Status> {
-        let who = who(&request)?;
-        let mut messages = request.into_inner();
+    async fn put(&self, who: &Principal, mut messages: Streaming<api::PutRequest>) -> Result<api::FileInfo, Status> {
         let first = timeout(bounds().silence, messages.message()).await;
         let first = first.map_err(|_| Status::deadline_exceeded("received no file name"))??;
         let Some(Part::Begin(begin)) = first.and_then(|first| first.part) else {
@@ -349,63 +207,101 @@ impl api::data_server::Data for Data {
         };
 
         let name = parse_name(&begin.name)?;
-        if !self.node.may_write(&who, name.as_str()) {
-            return Err(self.refuse(&who, "Data/Put", name.as_str()));
+        if !self.node.may_write(who, name.as_str()) {
+            return Err(self.refuse(who, "Data/Put", name.as_str()));
         }
 
-        let quota = self.node.who_am_i(&who).quota.unwrap_or_default();
-        let max_bytes = self.has_room(&who, quota).await?.unwrap_or(u64::MAX);
+        let quota = self.node.who_am_i(who).quota.unwrap_or_default();
+        let max_bytes = self.has_room(who, quota).await?.unwrap_or(u64::MAX);
         let full = || Status::resource_exhausted("this master is receiving too many files at once; try again");
         let _slot = self.budgets.uploads.take(&who.name, 1).ok_or_else(full)?;
         if !begin.overwrite && self.exists(&name).await {
             return Err(Status::already_exists(format!("{name} exists; choose another name or pass --overwrite")));
         }
 
-        let received = self.receive(&who, &name, max_bytes, &mut messages).await?;
+        let received = self.receive(who, &name, max_bytes, &mut messages).await?;
         let bytes = received.bytes;
         let crc32c = received.crc32c;
         let mapped = map_file(&received.path).map_err(|e| Status::internal(format!("{name}: {e}")))?;
 
         // The upload may have taken hours: check again that the user has access.
-        self.node.check_still_valid(&who).await.map_err(api_status)?;
+        self.node.check_still_valid(who).await.map_err(api_status)?;
+        self.check_upload(who, &name, &mapped).await?;
         self.store_file(&name, mapped, begin.overwrite).await.map_err(status)?;
-        self.add_usage(&who, bytes);
-        self.node.audit_action(&who, "Data/Put", name.as_str());
-        Ok(Response::new(api::FileInfo { name: begin.name, bytes, crc32c: Some(crc32c), modified_ms: 0 }))
+        self.add_usage(who, bytes);
+        self.node.audit_action(who, "Data/Put", name.as_str());
+        Ok(api::FileInfo { name: begin.name, bytes, crc32c: Some(crc32c), modified_ms: 0 })
     }
 
-    async fn get(&self, request: Request<api::GetDataRequest>) -> Result<Response<Pieces>, Status> {
-        let who = who(&request)?;
-        let request = request.into_inner();
-        let name = parse_name(&request.name)?;
-        if !self.node.may_read(&who, name.as_str()) {
-            return Err(self.refuse(&who, "Data/Get", name.as_str()));
+    async fn get(&self, who: &Principal, request: &api::GetDataRequest) -> Result<Pieces, Status> {
+        let output = request.name.strip_suffix('/');
+        let name = parse_name(output.unwrap_or(&request.name))?;
+        if !self.node.may_read(who, &request.name) {
+            return Err(self.refuse(who, "Data/Get", &request.name));
+        }
+
+        if output.is_some() {
+            if request.offset > 0 || request.length > 0 {
+                return Err(Status::invalid_argument(format!("{name}/ is a folder; only a file has ranges")));
+            }
+            return self.download_output(who, name).await;
         }
 
         // Check that the file exists before streaming, so that a missing file fails the call itself and not the stream.
         with_retries(|| self.store.head(&name)).await.map_err(status)?;
         let length = if request.length == 0 { u64::MAX } else { request.length };
-        self.download(&who, name, request.offset, length).map(Response::new)
+        self.download(who, name, request.offset, length)
+    }
+}
+
+impl api::data_server::Data for Service {
+    type GetStream = Pieces;
+
+    async fn list(&self, request: Request<api::ListDataRequest>) -> Result<Response<api::ListDataResponse>, Status> {
+        let who = who(&request)?;
+        let request = request.into_inner();
+        if request.one_level {
+            return self.data.list_level(&who, &request).await.map(Response::new);
+        }
+        self.data.list_matches(&who, request).await.map(Response::new)
+    }
+
+    async fn put(&self, request: Request<Streaming<api::PutRequest>>) -> Result<Response<api::FileInfo>, Status> {
+        let who = who(&request)?;
+        self.data.put(&who, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn get(&self, request: Request<api::GetDataRequest>) -> Result<Response<Pieces>, Status> {
+        let who = who(&request)?;
+        self.data.get(&who, request.get_ref()).await.map(Response::new)
     }
 
     async fn remove(
         &self,
         request: Request<api::RemoveDataRequest>,
     ) -> Result<Response<api::RemoveDataResponse>, Status> {
+        let data = &self.data;
         let who = who(&request)?;
-        let request = request.into_inner();
-        parse_name(request.name.trim_end_matches('/'))?;
-        if !self.node.may_write(&who, &request.name) {
-            return Err(self.refuse(&who, "Data/Remove", &request.name));
-        }
-        if let Some(inner) = self.node.locked_within(&who, &request.name)
-            && request.recursive
-        {
-            return Err(self.refuse(&who, "Data/Remove", inner));
+        let api::RemoveDataRequest { name: text, recursive } = request.get_ref();
+        let name = parse_name(text.trim_end_matches('/'))?;
+        if !data.node.may_write(&who, text) {
+            return Err(data.refuse(&who, "Data/Remove", text));
         }
 
-        let files = Self::remove(self, &request).await?;
-        self.node.audit_action(&who, "Data/Remove", &request.name);
+        let mut files = 0;
+        if *recursive {
+            if let Some(inner) = data.node.locked_within(&who, text) {
+                return Err(data.refuse(&who, "Data/Remove", inner));
+            }
+            files = self.drop_partition(&request, &who, &name).await?;
+        }
+
+        files += data.delete(&who, text, *recursive).await?;
+        if files == 0 {
+            return Err(Status::not_found(format!("{name}: no such file")));
+        }
+
+        data.node.audit_action(&who, "Data/Remove", text);
         Ok(Response::new(api::RemoveDataResponse { files }))
     }
 }

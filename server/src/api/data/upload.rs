@@ -171,7 +171,7 @@ impl Data {
     }
 
     /// Whether an object has exactly this content.
-    async fn has_content(&self, name: &Name, bytes: &Arc<dyn Mapping>) -> Result<bool, Error> {
+    pub(super) async fn has_content(&self, name: &Name, bytes: &Arc<dyn Mapping>) -> Result<bool, Error> {
         let bytes = bytes.bytes();
         let meta = with_retries(|| self.store.head(name)).await?;
         if meta.len != bytes.len() as u64 {

@@ -3,8 +3,7 @@
 use clap::{ArgMatches, Args as _, Command, FromArgMatches as _};
 use gristmill_engine::output::commit::SUCCESS;
 use gristmill_engine::output::table::{MAX_MANIFEST, State, Table};
-use gristmill_engine::registry::CARE_APP;
-use gristmill_proto::v1 as api;
+use gristmill_server::api::data::care_job;
 
 use crate::cli::client::{Client, ClusterArgs, block_on};
 use crate::cli::commands::table::no_table;
@@ -38,16 +37,9 @@ impl Stored {
         block_on(state_of(&client, &self.name))
     }
 
-    /// Runs a job of [`CARE_APP`] with these flags, and waits for it.
-    pub(crate) fn take_care(&self, program: &str, mut flags: Vec<String>) -> Result<(), Failure> {
-        flags.push(format!("--table={}", self.name));
-        let spec = api::JobSpec {
-            app: Some(api::App { name: CARE_APP.into(), arguments: flags, ..Default::default() }),
-            inputs: vec![format!("{}/", self.name)],
-            output: self.name.clone(),
-            append: true,
-            ..Default::default()
-        };
+    /// Runs a [`care_job`] with these flags, and waits for it.
+    pub(crate) fn take_care(&self, program: &str, flags: Vec<String>) -> Result<(), Failure> {
+        let spec = care_job(&self.name, flags);
         super::submit::submit_quietly(program, self.cluster.clone(), spec)
     }
 }

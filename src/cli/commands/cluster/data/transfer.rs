@@ -1,6 +1,7 @@
 //! Copies files from this machine to the store, and back. Each file is transferred atomically, and its checksum is
 //! verified.
 
+use std::cmp::Reverse;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
@@ -9,6 +10,7 @@ use clap::ArgMatches;
 use gristmill_cluster::store::Name;
 use gristmill_engine::error::Error;
 use gristmill_engine::file_system::{Access, create_with};
+use gristmill_engine::output::commit::SUCCESS;
 use gristmill_proto::v1 as api;
 use indicatif::{ProgressBar, ProgressStyle};
 
@@ -118,6 +120,10 @@ fn upload_sources(paths: &[String], dest: &str) -> Result<Vec<Source>, Failure> 
     for source in &found {
         Name::new(source.name.as_str()).map_err(|e| Failure::Usage(e.to_string()))?;
     }
+
+    // An output looks complete once it has its manifest, so manifests go last, and inner ones before outer ones.
+    let is_manifest = |source: &Source| source.name.rsplit('/').next() == Some(SUCCESS);
+    found.sort_by_key(|source| is_manifest(source).then_some(Reverse(source.name.len())));
     Ok(found)
 }
 
@@ -147,11 +153,13 @@ pub(super) fn put(program: &str, client: &Client, matches: &ArgMatches) -> Resul
     Ok(())
 }
 
-/// A file's name, relative to the last folder before the pattern's first wildcard.
+/// A file's name, relative to the file or folder that `pattern` names, or to the last folder before its first wildcard.
 fn relative<'n>(pattern: &str, name: &'n str) -> &'n str {
+    let literal = pattern.trim_end_matches('/');
+    let is_named = name.strip_prefix(literal).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
     let folder = match pattern.find(['*', '?', '[', '{']) {
-        Some(wildcard) => pattern[..wildcard].rfind('/').map_or("", |slash| &pattern[..slash]),
-        None => pattern.trim_end_matches('/'),
+        Some(wildcard) if !is_named => pattern[..wildcard].rfind('/').map_or("", |slash| &pattern[..slash]),
+        _ => literal,
     };
     name.strip_prefix(folder).map_or(name, |rest| rest.trim_start_matches('/'))
 }
@@ -299,6 +307,8 @@ mod tests {
             ("a/*.txt", "a/x.txt", "x.txt"),
             ("a/**/x", "a/b/c/x", "b/c/x"),
             ("*", "x", "x"),
+            ("a/d{a,b}", "a/d{a,b}/x", "x"),
+            ("a/d{a,b}", "a/da", "da"),
             ("", "x/y", "x/y"),
         ] {
             assert_eq!(relative(pattern, name), want, "{pattern} {name}");
