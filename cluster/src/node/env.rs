@@ -196,8 +196,8 @@ pub enum Note {
     /// The first user was created, with the administrator role.
     FirstUser {
         name: String,
-        /// The generated password, if none was configured. This note is the only place that contains it.
-        password: Option<Secret>,
+        /// The file with the generated password, if none was configured.
+        password_file: Option<String>,
     },
     /// One of the leader's operations on a job failed, and will be retried.
     StepError {

@@ -7,6 +7,8 @@
 //!
 //! Symbolic links below the folder are not objects: they are not followed ([`beneath`]), and a listing
 //! [reports](Page::left_out) them.
+//!
+//! New objects are [private](file_system::private). One that replaces another keeps its permissions.
 
 #![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "this store consists of files")]
 
@@ -23,7 +25,8 @@ use std::sync::Arc;
 use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, Stat, fstat, linkat, openat, renameat, statat, unlinkat};
 
 use super::{Error, Kind, Meta, Name, PAGE, Page, Publish, Store, Version, beneath};
-use gristmill_engine::file_system::{self, Ability, Entry, FolderLock, LOCK, Wait};
+use gristmill_engine::file_system::private::{self, Audience};
+use gristmill_engine::file_system::{self, Ability, Access, Entry, FolderLock, LOCK, Wait, is_missing};
 use gristmill_engine::output::commit::{SUCCESS, lock_output};
 use gristmill_engine::scratch::{Mapping, TempFolder};
 
@@ -126,14 +129,16 @@ impl Folder {
 
     /// Creates the folder of hidden files, unless it exists.
     fn hidden_folder(&self) -> io::Result<PathBuf> {
-        fs::create_dir_all(&self.root)?;
+        private::create_folder(&self.root)?;
         beneath::create_above(&self.root_for("")?, &format!("{HIDDEN}/"))?;
         Ok(self.root.join(HIDDEN))
     }
 
     /// Creates a hidden file with these bytes, and locks it.
     fn hidden(&self, bytes: &[u8]) -> io::Result<tempfile::NamedTempFile> {
-        let mut file = file_system::create_locked(&self.hidden_folder()?, ".tmp".as_ref(), "", READABLE)?;
+        let folder = self.hidden_folder()?;
+        let mode = Audience::of_path(&self.root).file_mode();
+        let mut file = file_system::create_locked(&folder, ".tmp".as_ref(), "", mode)?;
         file.write_all(bytes)?;
         if self.sync {
             file.as_file().sync_all()?;
@@ -142,7 +147,7 @@ impl Folder {
     }
 
     /// Hard-links an existing, complete file of `len` bytes as the object `name`, which avoids a copy. Fails if the
-    /// file is on another file system, or if its group differs from the group that new objects inherit.
+    /// file is on another file system, or if it lacks the group or the ACL that new objects inherit.
     fn adopt(&self, path: &Path, len: usize, name: &Name) -> io::Result<()> {
         let file = File::open(path)?;
         let root = fs::metadata(&self.root)?;
@@ -151,12 +156,12 @@ impl Folder {
         let is_on_other_device = metadata.dev() != root.dev();
         let has_wrong_length = metadata.len() != len as u64;
         let has_wrong_group = inherits_group && metadata.gid() != root.gid();
-        if is_on_other_device || has_wrong_length || has_wrong_group {
+        let audience = Audience::of_path(&self.root);
+        if is_on_other_device || has_wrong_length || has_wrong_group || audience.has_default_acl() {
             return Err(ErrorKind::CrossesDevices.into());
         }
 
-        let mode = metadata.mode() & READABLE;
-        file.set_permissions(fs::Permissions::from_mode(mode))?;
+        file.set_permissions(fs::Permissions::from_mode(audience.file_mode()))?;
         if self.sync {
             file.sync_all()?;
         }
@@ -191,6 +196,12 @@ impl Folder {
         let new_manifest = manifest_in(self.open(from, OFlags::PATH)?);
         if new_manifest.is_some() && new_manifest == manifest_in(self.open(to, OFlags::PATH)?) {
             return Ok(());
+        }
+
+        match file_system::inherit_access(&self.root.join(from.as_str()), &self.root.join(to.as_str())) {
+            // A node with another user id has written the files. They stay closed to all but the store's group.
+            Err(e) if e.kind() == ErrorKind::PermissionDenied => {}
+            inherited => inherited?,
         }
 
         let source_parent = self.above(from)?;
@@ -261,9 +272,6 @@ const OPEN_FOLDER: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags
 /// Flags to open an entry of any type without following a link or blocking.
 const OPEN_ENTRY: OFlags = OFlags::RDONLY.union(OFlags::NOFOLLOW).union(OFlags::NONBLOCK).union(OFlags::CLOEXEC);
 
-/// Permissions of an object.
-const READABLE: u32 = 0o644;
-
 /// Makes changes to the entries of a folder survive a loss of power.
 fn sync_folder(folder: &OwnedFd) -> io::Result<()> {
     let opened = openat(folder, ".", OPEN_FOLDER, Mode::empty())?;
@@ -316,10 +324,6 @@ fn manifest_in(folder: OwnedFd) -> Option<Vec<u8>> {
 
 fn exists_in(folder: BorrowedFd<'_>, path: &Path) -> bool {
     statat(folder, path, AtFlags::SYMLINK_NOFOLLOW).is_ok()
-}
-
-fn is_missing(e: &io::Error) -> bool {
-    matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
 }
 
 fn is_folder(stat: &Stat) -> bool {
@@ -430,6 +434,10 @@ impl Store for Folder {
         lock.include(last, Wait::No).map_err(fail)?;
 
         check_version()?;
+        if let Some(access) = Access::of_file(&self.root.join(name.as_str())).map_err(fail)? {
+            access.apply_at(hidden.path()).map_err(fail)?;
+        }
+
         let above = self.above(name).map_err(|_| changed())?;
         renameat(CWD, hidden.path(), &above, last).map_err(|e| fail(e.into()))?;
         if self.sync {

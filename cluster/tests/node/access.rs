@@ -295,7 +295,7 @@ fn users_cannot_access_jobs_of_other_users_and_followers_record_audit_events() {
             events.iter().any(|event| event.action == "Data/Put" && event.target == "ann/in/2" && event.user == "ann")
         })
         .await;
-        assert_eq!(cluster.noted("m0", |note| matches!(note, Note::FirstUser { password: Some(_), .. })), 0);
+        assert_eq!(cluster.noted("m0", |note| matches!(note, Note::FirstUser { password_file: Some(_), .. })), 0);
     });
 }
 

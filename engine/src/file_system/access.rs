@@ -133,7 +133,10 @@ impl Access {
     }
 
     /// Gives this access to a new file or folder. A link is left alone.
-    pub(crate) fn apply_at(&self, path: &Path) -> io::Result<()> {
+    ///
+    /// # Errors
+    /// Fails if it is missing, or belongs to another user.
+    pub fn apply_at(&self, path: &Path) -> io::Result<()> {
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
         match open(path, flags, Mode::empty()) {
             Err(Errno::LOOP) => Ok(()),

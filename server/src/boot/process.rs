@@ -56,11 +56,10 @@ impl Process {
         folder::make(&common.data)?;
         let lock = folder::lock(&common.data)?;
         folder::close_data(&common.data);
-        if let Location::Folder(store) = &common.store {
-            folder::make(store)?;
-            if let Err(e) = folder::close_store(store) {
-                notes(Note::Trouble { what: e.to_string() });
-            }
+        if let Location::Folder(store) = &common.store
+            && let Err(e) = folder::close_store(store)
+        {
+            notes(Note::Trouble { what: e.to_string() });
         }
 
         let log = notes.clone();

@@ -115,13 +115,23 @@ fn is_connection_error(e: &object_store::Error) -> bool {
     false
 }
 
+/// Removes the user and the password from a URL. The library quotes the endpoint, and errors reach logs and users.
+fn without_credentials(word: &str) -> String {
+    let Some((scheme, rest)) = word.split_once("://") else { return word.into() };
+    let (authority, _) = rest.split_once('/').unwrap_or((rest, ""));
+    match authority.rfind('@') {
+        Some(at) => format!("{scheme}://{}", &rest[at + 1..]),
+        None => word.into(),
+    }
+}
+
 fn describe(kind: Kind, action: &str, subject: impl std::fmt::Display, message: &str, advice: &str) -> Error {
     let text = match kind {
         Kind::NotFound => format!("cannot {action} {subject}: it does not exist"),
         Kind::AlreadyExists => format!("cannot {action} {subject}: it already exists"),
         Kind::Changed => format!("cannot {action} {subject}: it has been changed or deleted meanwhile"),
         _ => {
-            let words: Vec<_> = message.split_whitespace().collect();
+            let words: Vec<_> = message.split_whitespace().map(without_credentials).collect();
             let line: String = words.join(" ").chars().take(MAX_CHARS).collect();
             let advice = if advice.is_empty() { String::new() } else { format!("; {advice}") };
             format!("cannot {action} {subject}: {line}{advice}")

@@ -158,7 +158,7 @@ impl Backend {
         let _ = tolerate;
         match location {
             Location::Folder(path) => {
-                std::fs::create_dir_all(path)
+                gristmill_engine::file_system::private::create_folder(path)
                     .map_err(|e| Error::new(Kind::Denied, format!("cannot use the store {}: {e}", path.display())))?;
                 let is_durable = true;
                 let folder = Folder::new(path, is_durable);

@@ -105,7 +105,7 @@ impl<E: MasterEnv> FirstUser<'_, E> {
         let report = |why: &dyn fmt::Display| {
             self.env.note(Note::Trouble { what: format!("cannot create the first user: {why}") });
         };
-        let (password, _) = match self.first_password() {
+        let (password, password_file) = match self.first_password() {
             Ok(found) => found,
             Err(e) => return report(&e),
         };
@@ -126,7 +126,7 @@ impl<E: MasterEnv> FirstUser<'_, E> {
 
         match create.await {
             Ok(Outcome::Accepted(wire::Accepted { already: false })) => {
-                self.env.note(Note::FirstUser { name: FIRST_USER.into(), password: None });
+                self.env.note(Note::FirstUser { name: FIRST_USER.into(), password_file });
             }
             // The next round retries if there is still no administrator.
             Ok(_) | Err(ApiError::NotLeader { .. }) => {}

@@ -133,6 +133,11 @@ fn a_node_of_format_1_starts_and_runs_jobs() {
 #[cfg(feature = "scripts")]
 fn started(sample: &Sample, folder: &Folder) -> (Node, String) {
     let node = Node::start_at(folder, sample.address, "", "serve", "node", &flags(sample));
+    for name in ["node", "store", "store/.gristmill"] {
+        let mode = std::os::unix::fs::MetadataExt::mode(&fs::metadata(folder.path().join(name)).unwrap());
+        assert_eq!(mode & 0o777, 0o700, "{name} must be closed to other accounts");
+    }
+
     let at = format!("--at {}", sample.address);
     token_is_accepted(folder, &at);
     assert_eq!(login(folder, "admin", PASSWORD, &at).code, Some(0));

@@ -169,7 +169,7 @@ fn line_of(program: &str, note: &Note) -> Option<Line> {
         Note::Follows { term } => {
             Line::new(Level::INFO, "leads no longer", vec![("term", (*term).into())], "no longer leads".into())
         }
-        Note::FirstUser { name, .. } => first_user(program, name, None),
+        Note::FirstUser { name, password_file } => first_user(program, name, password_file.as_deref()),
         Note::Trouble { what } => Line::new(Level::WARN, what, Vec::new(), what.clone()),
         Note::StepError { job, doing, why } => {
             let text = format!("{doing} job {job} failed: {why}");
