@@ -498,8 +498,8 @@ fn with_middleware(
     let routes = http::add_routes(routes, node.is_some(), login);
     #[cfg(feature = "ui")]
     let routes = {
-        let cluster = node.map(|node| node.log().identity().cluster);
-        super::web::add_routes(routes, cluster, login, apps)
+        let masters = node.map(|node| super::web::Masters { node: node.clone(), channels: channels.clone() });
+        super::web::add_routes(routes, masters, login, apps)
     };
     health::with_probes(routes, readiness.clone())
 }

@@ -13,6 +13,8 @@ pub(crate) mod data;
 mod forms;
 pub mod job;
 pub(crate) mod jobs;
+pub(crate) mod log;
+pub(crate) mod outage;
 pub(crate) mod submit;
 pub(crate) mod table;
 #[cfg(test)]
@@ -40,6 +42,12 @@ pub(crate) struct Visitor {
 impl Visitor {
     pub(crate) fn may(&self, right: &str) -> bool {
         self.rights.iter().any(|granted| granted == right)
+    }
+
+    /// A checksum of what a page depends on besides its content: its user, their rights, and the assets.
+    pub(crate) fn fingerprint(&self) -> String {
+        let facts = format!("{} {} {} {}", self.name, self.rights.join(","), self.prefix, assets::version());
+        format!("{:08x}", crc32c::crc32c(facts.as_bytes()))
     }
 
     /// Whether the user may use `right` on an object that belongs to `owner`.
@@ -93,6 +101,8 @@ impl Page {
     /// The whole HTML document.
     pub(crate) fn html(&self, visitor: &Visitor) -> String {
         let asset = |name| format!("/ui/assets/{}/{name}", assets::version());
+        // A page that does not change still follows its user's login.
+        let live = self.live.as_deref().or(visitor.session.then_some("/ui/live/login"));
         let document = html! {
             (DOCTYPE)
             html lang="en" {
@@ -102,7 +112,7 @@ impl Page {
                     link rel="stylesheet" href=(asset("style.css"));
                     script type="module" src=(asset("live.js")) {}
                 }
-                body data-live=[self.live.as_deref()] {
+                body data-live=[live] data-visitor=(visitor.fingerprint()) {
                     a.skip href="#main" { "Skip to the content" }
                     header { (navigation(self.tab, visitor)) }
                     main #main { (sections(&self.sections)) }

@@ -73,7 +73,7 @@ fn names_from_users_are_escaped() {
         ("jobs", jobs::sections(&jobs, &wanted, 9)),
         ("data", data::sections("", &[file, other], true, &visitor)),
         ("file", data::view(HOSTILE, HOSTILE, false)),
-        ("log", data::log(&job, HOSTILE, &[line], 3, &visitor)),
+        ("log", log::sections(&job, HOSTILE, &[line], 3, &visitor)),
         ("workers", cluster::workers(&[worker], &[pool], &visitor)),
         ("cluster", cluster::cluster(&api::ClusterStatus { masters: vec![master], ..Default::default() })),
         ("tasks", job::attempts::tasks(&job, &trace, HOSTILE, trace.latest_ms(), &visitor)),

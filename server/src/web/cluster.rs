@@ -3,8 +3,9 @@
 use gristmill_proto::v1 as api;
 
 use super::live::{Snapshot, SnapshotFuture, Subject};
+use super::outage::Outage;
 use super::session::Visit;
-use crate::ui::cluster;
+use crate::ui::{Sections, cluster, outage};
 
 pub(super) struct Cluster(pub(super) Visit);
 
@@ -16,5 +17,13 @@ impl Subject for Cluster {
             let status = visit.cluster().status(request).await?.into_inner();
             Ok(Snapshot::of(cluster::cluster(&status)))
         })
+    }
+
+    fn during_outage(&self, masters: &Outage) -> Sections {
+        let Self(visit) = self;
+        if !visit.visitor.may("cluster.read") {
+            return Vec::new();
+        }
+        outage::masters(&masters.answering, &masters.silent)
     }
 }

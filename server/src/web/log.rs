@@ -5,7 +5,7 @@ use gristmill_proto::v1 as api;
 use super::job::status;
 use super::live::{Snapshot, SnapshotFuture, Subject};
 use super::session::Visit;
-use crate::ui::data;
+use crate::ui::log;
 
 /// Maximum lines shown of a log.
 const MAX_LOG_LINES: usize = 1_000;
@@ -35,7 +35,7 @@ impl Subject for Log {
 
             let last: Vec<api::LogLine> = last.into();
             let job = status(&self.visit, &self.job).await?;
-            Ok(Snapshot::of(data::log(&job, &self.task, &last, left_out, &self.visit.visitor)))
+            Ok(Snapshot::of(log::sections(&job, &self.task, &last, left_out, &self.visit.visitor)))
         })
     }
 }

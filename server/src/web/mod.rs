@@ -5,6 +5,8 @@
 //! open ones. `once` detects a repeated form, and `actions` finds the handler of a new one. The other files are
 //! named after their page. Files are uploaded and downloaded through the routes of `http`.
 //!
+//! `refusal` answers failed requests, and `outage` finds out whether they failed for lack of a majority.
+//!
 //! A Content-Security-Policy blocks foreign scripts and content, and only pages of this origin may make changes.
 
 mod actions;
@@ -18,9 +20,11 @@ mod live;
 pub mod local;
 mod log;
 mod once;
+mod outage;
 mod pages;
 mod password;
 mod preview;
+mod refusal;
 mod session;
 mod submit;
 mod table;
@@ -36,8 +40,8 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::{Query, RawPathParams, Request};
 use axum::http::header::{
-    CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HOST, LOCATION, ORIGIN, REFERER,
-    REFERRER_POLICY, SET_COOKIE, X_CONTENT_TYPE_OPTIONS,
+    CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HOST, LOCATION, ORIGIN, REFERRER_POLICY,
+    SET_COOKIE, X_CONTENT_TYPE_OPTIONS,
 };
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
@@ -49,6 +53,8 @@ use tonic::{Code, Status};
 
 use crate::api::http;
 use crate::ui::{Page, Visitor, advice, assets, encoded, trouble};
+pub(crate) use outage::Masters;
+use refusal::Refusal;
 use session::{Visit, Web};
 
 /// The Content-Security-Policy of all pages. Forms may be sent only to this origin, and no other page may embed these
@@ -58,11 +64,17 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
                       form-action 'self'; base-uri 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; \
                       trusted-types sections";
 
-/// Adds the pages next to the services that they call. `cluster` is the cluster's id. It is `None` on a node that is
-/// not a master, which serves no pages. The form for new jobs parses its flags with `apps`.
-pub(super) fn add_routes(services: Routes, cluster: Option<u64>, login: bool, apps: BTreeMap<String, Entry>) -> Routes {
-    let Some(cluster) = cluster else { return services };
-    let web = Web::new(services.clone().prepare(), cluster, login, apps);
+/// Adds the pages next to the services that they call. `masters` is `None` on a node that is not a master, which
+/// serves no pages. The form for new jobs parses its flags with `apps`.
+pub(super) fn add_routes(
+    services: Routes,
+    masters: Option<Masters>,
+    login: bool,
+    apps: BTreeMap<String, Entry>,
+) -> Routes {
+    let Some(masters) = masters else { return services };
+    let cluster = masters.node.log().identity().cluster;
+    let web = Web::new(services.clone().prepare(), cluster, login, apps, Some(masters));
     let answer = move |path: RawPathParams, request: Request| {
         let web = web.clone();
         async move {
@@ -129,51 +141,39 @@ async fn serve_request(web: Web, path: &str, request: Request) -> Response {
         return asset(name);
     }
 
-    let wants_page = request.method() != Method::PUT && parts.first() != Some(&"live");
-    let is_mutation = !matches!(*request.method(), Method::GET | Method::HEAD);
-
-    // The page to return to after a login, still URL-encoded. For a form submission, this is the page that contains the
-    // form.
-    let page = if is_mutation {
-        request.headers().get(REFERER).and_then(|page| page.to_str().ok())
-    } else {
-        request.uri().path_and_query().map(|page| page.as_str())
-    };
-
-    let page_name = match page.and_then(|page| page.split_once("/ui/")) {
-        Some((_, name)) => name.to_string(),
-        None => String::new(),
-    };
-    let failed = |status: Status, visitor: &Visitor| {
-        if wants_page { refused(&status, &page_name, visitor) } else { http::refusal(&status) }
-    };
-
+    let refusal = Refusal::of(&web, &parts, &request);
+    let nobody = Visitor::default();
     let authority = request.uri().authority().map(|authority| authority.as_str().to_string());
-    if is_mutation && !is_same_origin(request.headers(), authority.as_deref()) {
+    if refusal.is_mutation() && !is_same_origin(request.headers(), authority.as_deref()) {
         let message = "this request came from a page of another site; open the cluster's own pages and try again";
-        return failed(Status::permission_denied(message), &Visitor::default());
+        return refusal.respond(Status::permission_denied(message), &nobody).await;
     }
 
     if let ["login"] = parts[..] {
-        let result = actions::login(&web, request).await;
-        return result.unwrap_or_else(|status| failed(status, &Visitor::default()));
+        return match actions::login(&web, request).await {
+            Ok(response) => response,
+            Err(status) => refusal.respond(status, &nobody).await,
+        };
     }
 
     let visit = match Visit::begin(&web, &request).await {
         Ok(visit) => visit,
-        Err(status) => return failed(status, &Visitor::default()),
+        Err(status) => return refusal.respond(status, &nobody).await,
     };
 
     let cookie = visit.cookie();
     let visitor = visit.visitor.clone();
-    let works_before_password_change = matches!(parts[..], ["password" | "logout"]);
+    let works_before_password_change = matches!(parts[..], ["password" | "logout"] | ["live", "login"]);
     let result = if visit.must_change && !works_before_password_change {
-        Ok(redirect("/ui/password"))
+        Ok(refusal.demand_password(&visitor).await)
     } else {
         dispatch(visit, &parts, request).await
     };
 
-    let mut response = result.unwrap_or_else(|status| failed(status, &visitor));
+    let mut response = match result {
+        Ok(response) => response,
+        Err(status) => refusal.respond(status, &visitor).await,
+    };
     if let Some(cookie) = cookie
         && !matches!(parts[..], ["logout"])
     {
@@ -209,7 +209,7 @@ fn refused(status: &Status, page_name: &str, visitor: &Visitor) -> Response {
     let title = match status.code() {
         Code::NotFound => "Not found",
         Code::PermissionDenied => "Permission denied",
-        Code::Unavailable | Code::DeadlineExceeded => "Temporarily unavailable",
+        Code::Unavailable | Code::DeadlineExceeded | Code::Aborted => "Temporarily unavailable",
         _ => "The request failed",
     };
 

@@ -9,9 +9,9 @@ use tonic::Status;
 
 use super::cluster::Cluster;
 use super::data::{all_below, file_route};
-use super::job::OneJob;
+use super::job::{Attempts, OneJob, Table};
 use super::jobs::AllJobs;
-use super::live::{Subject, event_stream};
+use super::live::{Subject, Unchanging, visitor_stream};
 use super::log::Log;
 use super::session::Visit;
 use super::workers::Workers;
@@ -38,8 +38,11 @@ struct PageQuery {
 pub(super) async fn get(visit: Visit, parts: &[&str], request: Request) -> Result<Response, Status> {
     let params: PageQuery = query(&request)?;
     if let ["live", parts @ ..] = parts {
-        let page = live_page(visit, parts, &request)?;
-        return Ok(event_stream(page.subject));
+        let subject: Box<dyn Subject> = match parts {
+            ["login"] => Box::new(Unchanging),
+            _ => live_page(visit.clone(), parts, &request)?.subject,
+        };
+        return Ok(visitor_stream(subject, visit));
     }
 
     if let ["jobs", id] = parts
@@ -79,7 +82,7 @@ pub(super) async fn get(visit: Visit, parts: &[&str], request: Request) -> Resul
             let events = forwarded(&visit, Method::GET, &address, Body::empty()).await?;
             Ok(as_file(events, &format!("{id}-events.jsonl")))
         }
-        ["jobs", id, page @ ("tasks" | "segments" | "report")] => job::history(&visit, id, page, &params.by).await,
+        ["jobs", id, "report"] => job::report(&visit, id).await,
         _ => {
             let path = parts.iter().map(|part| encoded(part)).collect::<Vec<_>>().join("/");
             let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
@@ -115,6 +118,15 @@ fn live_page(visit: Visit, parts: &[&str], request: &Request) -> Result<LivePage
         ["jobs", id] => {
             let title = format!("Job #{}", short_id(id));
             Ok(LivePage::new(title, "/ui/", OneJob::new(visit, id)))
+        }
+        ["jobs", id, "tasks"] => {
+            let by = query::<PageQuery>(request)?.by;
+            let title = format!("Tasks of job #{}", short_id(id));
+            Ok(LivePage::new(title, "/ui/", Attempts::new(visit, id, Table::Tasks { by })))
+        }
+        ["jobs", id, "segments"] => {
+            let title = format!("Segments of job #{}", short_id(id));
+            Ok(LivePage::new(title, "/ui/", Attempts::new(visit, id, Table::Segments)))
         }
         ["jobs", id, "log"] => {
             let task = query::<PageQuery>(request)?.task;

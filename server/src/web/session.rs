@@ -30,6 +30,7 @@ use tonic::service::Routes;
 use tonic::{Code, Status};
 
 use super::once::ReceivedForms;
+use super::outage::{Masters, Outage};
 use crate::api::http;
 use crate::dates::now_ms;
 use crate::net::wire::PeerIdentity;
@@ -58,6 +59,8 @@ struct Inner {
     login: bool,
     /// The apps of this master, by name.
     apps: BTreeMap<String, Entry>,
+    /// `None` if there are no masters to ask, as in tests.
+    masters: Option<Masters>,
     renewed: Mutex<VecDeque<Renewal>>,
     received_forms: ReceivedForms,
     /// Limits uploads of app files to one at a time, because each is held in memory.
@@ -101,13 +104,20 @@ pub(super) fn read_cookie<'h>(headers: &'h HeaderMap, wanted: &str) -> Option<&'
 }
 
 impl Web {
-    pub(super) fn new(services: Routes, cluster: u64, login: bool, apps: BTreeMap<String, Entry>) -> Self {
+    pub(super) fn new(
+        services: Routes,
+        cluster: u64,
+        login: bool,
+        apps: BTreeMap<String, Entry>,
+        masters: Option<Masters>,
+    ) -> Self {
         let cookie = format!("gristmill-{cluster:016x}");
         Self(Arc::new(Inner {
             services,
             cluster,
             cookie,
             login,
+            masters,
             apps,
             renewed: Mutex::default(),
             received_forms: ReceivedForms::default(),
@@ -121,6 +131,11 @@ impl Web {
 
     pub(super) fn app(&self, name: &str) -> Option<&Entry> {
         self.0.apps.get(name)
+    }
+
+    /// Which masters answer. `None` if a majority does.
+    pub(super) async fn outage(&self) -> Option<Outage> {
+        self.0.masters.as_ref()?.outage().await
     }
 
     /// Expands a job's number to its full id.
@@ -278,6 +293,16 @@ impl Visit {
         self.visitor.prefix = who.prefix;
         self.visitor.session = !who.session.is_empty();
         Ok(())
+    }
+
+    /// Whether the user's token is still valid, and the user has the same rights as at the start of this request.
+    pub(super) async fn is_unchanged(&self) -> Result<bool, Status> {
+        let mut current = self.clone();
+        match current.load_visitor().await {
+            Ok(()) => Ok(current.visitor.fingerprint() == self.visitor.fingerprint()),
+            Err(status) if status.code() == Code::Unauthenticated => Ok(false),
+            Err(status) => Err(status),
+        }
     }
 
     /// The new cookie for the browser if the tokens were renewed, otherwise `None`.

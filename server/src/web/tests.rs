@@ -30,7 +30,7 @@ fn requests_from_other_origins_are_detected() {
 
 #[test]
 fn a_cookie_round_trips() {
-    let web = Web::new(Routes::default(), 7, true, BTreeMap::new());
+    let web = Web::new(Routes::default(), 7, true, BTreeMap::new(), None);
     let tokens = api::TokenResponse {
         access_token: "a.b.c".into(),
         expires_ms: 5,
@@ -49,7 +49,7 @@ fn a_cookie_round_trips() {
     assert_eq!(sent(format!("other=1; {value}")), Some((5, "a.b.c".into(), "r-1".into())));
     let forgotten = web.cookie(None, true).unwrap();
     assert_eq!(sent(forgotten.to_str().unwrap().split(';').next().unwrap().into()), None);
-    let elsewhere = Web::new(Routes::default(), 8, true, BTreeMap::new());
+    let elsewhere = Web::new(Routes::default(), 8, true, BTreeMap::new(), None);
     assert_eq!(
         elsewhere.tokens_in_cookie(&headers(&[(COOKIE.as_str(), value)])),
         None,

@@ -159,6 +159,11 @@ impl Browser {
         fs::read(file).unwrap()
     }
 
+    /// The names of all downloaded files.
+    pub(super) fn downloaded_names(&self) -> Vec<String> {
+        self.driver.folder.names("downloads")
+    }
+
     /// Leaves the node's pages for an empty one.
     pub(super) fn blank(&self) {
         self.wait(self.client.goto("about:blank")).unwrap();

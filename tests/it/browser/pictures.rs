@@ -85,6 +85,21 @@ sales = gm.read_csv("sales/2026.csv", types="infer")
 print(sales.with_column("price", unit_price).write_csv("admin/prices").job)
 "#;
 
+/// Uses its input as a counter's name, a key and a log line.
+const LONG_NAMES: &str = "import gristmill
+
+
+def map(key, value):
+    gristmill.counter('read', value, 1)
+    print(value * 3)
+    yield value, 1
+    yield value, 1
+
+
+def reduce(key, values):
+    return sum(values)
+";
+
 /// Width and height of a window on a desktop, in pixels.
 const DESKTOP: (u32, u32) = (1280, 800);
 /// A window for pages with few rows.
@@ -146,7 +161,13 @@ const FAULTS: &str = "const root = document.documentElement;
     const [main, style] = [box('main'), getComputedStyle(document.querySelector('main'))];
     const isUnmarked = (table) => table.offsetWidth > table.parentElement.clientWidth
       && !getComputedStyle(table.parentElement).backgroundAttachment.includes('local');
+    const isCut = (cell) => {
+      const text = document.createRange();
+      text.selectNodeContents(cell);
+      return !cell.querySelector('.cut') && text.getBoundingClientRect().right > arguments[0];
+    };
     return Object.entries({
+      'a name or a log line leaves the window': [...document.querySelectorAll('tr > :first-child, .log .text')].some(isCut),
       'it is wider than the window': root.scrollWidth > arguments[0],
       'header and content are not in line': Math.abs(box('.brand').left - main.left - parseFloat(style.paddingLeft)) > 1,
       'a table does not show that it goes on': [...document.querySelectorAll('table')].some(isUnmarked),
@@ -169,15 +190,31 @@ pub(super) fn layout_faults(page: &Browser) -> Vec<String> {
 fn pages_fit_on_phones_and_wide_screens() {
     let folder = Folder::new();
     books(&folder);
-    let node = Node::start(&folder, "serve", "data", "");
+    let long = "long_name_".repeat(12);
+    folder.file(&format!("store/{long}/{long}{long}"), format!("{long}\n"));
+    folder.file(&format!("{long}.py"), LONG_NAMES);
+    let node = Node::start(&folder, "serve", "data", &format!("--name {long} --processes isolated"));
     has_joined(&node);
     let mut page = Browser::at(&node.address);
-    let job = folder.out(&format!("submit wordcount books/ -o out/words --reducers 4 --detach --at {}", node.address));
-    let job = format!("/ui/jobs/{}", job.trim());
-    page.visit(&job);
-    page.shows(".badge", "completed");
+    let run = |arguments: &str| {
+        let job = folder.out(&format!("submit {arguments} --detach --at {}", node.address));
+        let job = format!("/ui/jobs/{}", job.trim());
+        page.visit(&job);
+        page.shows(".badge", "completed");
+        job
+    };
+    let job = run("wordcount books/ -o out/words --reducers 4");
+    let named = run(&format!("python {long}.py {long}/ -o out/{long}"));
+
     let mut faults = Vec::new();
     for path in [
+        &named,
+        &format!("{named}/log"),
+        &format!("{named}/tasks"),
+        &format!("/ui/data?below={long}%2F"),
+        &format!("/ui/data/view?name={long}%2F{long}{long}"),
+        &format!("/ui/submit?below={long}%2F"),
+        &format!("/ui/jobs/{long}"),
         &job,
         &format!("{job}/log"),
         &format!("{job}/segments"),

@@ -9,6 +9,7 @@ use maud::{Markup, html};
 
 use super::{heading, log_url};
 use crate::trace::{Attempt, Outcome, Stage, Trace};
+use crate::ui::jobs::short_id;
 use crate::ui::{Sections, Visitor, duration, size, time};
 
 /// Maximum rows of the table of attempts.
@@ -52,8 +53,11 @@ pub(crate) fn tasks(
 
     let address = format!("/ui/jobs/{}/tasks", job.id);
     let list = html! {
-        @if attempts.is_empty() {
+        (latest_pass(job))
+        @if attempts.is_empty() && job.ended_ms == 0 {
             p.empty { "No task has started." }
+        } @else if attempts.is_empty() {
+            p.empty { "The job has ended, and its history has no attempts." }
         } @else {
             div.scrolls {
                 table {
@@ -108,7 +112,7 @@ fn row(job: &api::JobStatus, trace: &Trace, attempt: &Attempt, now_ms: u64) -> M
                     span.id { " for " (duration(now_ms.saturating_sub(attempt.given_ms))) }
                 }
             }
-            td { (trace.worker_of(attempt)) }
+            td.name { (trace.worker_of(attempt)) }
             td { (time(attempt.given_ms)) }
             @for (_, measure, format) in COLUMNS {
                 @let value = measure(attempt);
@@ -120,6 +124,19 @@ fn row(job: &api::JobStatus, trace: &Trace, attempt: &Attempt, now_ms: u64) -> M
             }
             td.buttons {
                 a href=(log_url(job, &attempt.task_name())) { "Log" }
+            }
+        }
+    }
+}
+
+/// Says which pass the attempts of a job with steps belong to.
+fn latest_pass(job: &api::JobStatus) -> Markup {
+    html! {
+        @if let Some(pass) = &job.pass {
+            p.hint {
+                "These are the tasks of the job's latest pass, "
+                a href=(format!("/ui/jobs/{}", pass.job)) { "#" (short_id(&pass.job)) }
+                ". The steps in the overview link to earlier passes."
             }
         }
     }
@@ -138,6 +155,7 @@ pub(crate) fn segments(job: &api::JobStatus, trace: &Trace, visitor: &Visitor) -
     let is_done_map = |attempt: &&Attempt| attempt.stage == Stage::Map && attempt.outcome == Outcome::Done;
     let maps: Vec<&Attempt> = trace.attempts().iter().filter(is_done_map).collect();
     let list = html! {
+        (latest_pass(job))
         p.hint { "The output of map tasks. Workers keep it on their disks until the job ends." }
         div.scrolls {
             table {
@@ -154,7 +172,7 @@ pub(crate) fn segments(job: &api::JobStatus, trace: &Trace, visitor: &Visitor) -
                     @for map in maps.iter().take(MAX_SEGMENTS) {
                         tr {
                             td { (map.task_name()) }
-                            td { (trace.worker_of(map)) }
+                            td.name { (trace.worker_of(map)) }
                             td { (map.name) }
                             td.number { (grouped(map.output_records)) }
                             td.number { (size(map.output_bytes)) }
