@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use gristmill_cluster::control::commit::{self, ROOT};
 use gristmill_cluster::control::limits;
-use gristmill_cluster::control::rights::{Principal, Right};
+use gristmill_cluster::control::rights::{Principal, Right, visible};
 use gristmill_cluster::node::env::{Env as _, Note};
 use gristmill_cluster::node::master::{ApiError, Code, MasterNode};
 use gristmill_cluster::store::{Error, Kind, Meta, Name, Store as _, Version, list_all, read};
@@ -467,7 +467,7 @@ impl Service for Apps {
                 && who.may(Right::AppsRead, Right::AppsReadAny, &pushed.owner)
             {
                 bytes += pushed.encoded_len();
-                answer.apps.push(pushed);
+                answer.apps.push(visible::pushed_app(&who, pushed));
             }
 
             let is_full = answer.apps.len() >= MAX_PAGE_VERSIONS || bytes >= MAX_PAGE_BYTES;

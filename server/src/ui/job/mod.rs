@@ -181,7 +181,7 @@ fn facts(view: &View<'_>) -> Markup {
             @if job.input_bytes > 0 {
                 (fact("Input size", size(job.input_bytes)))
             }
-            @if job.state() != api::JobState::Completed {
+            @if job.state() != api::JobState::Completed && !spec.output.is_empty() {
                 (fact("Output", jobs::path(&spec.output)))
             }
             (fact("Submitted", submitted))
@@ -234,7 +234,7 @@ fn actions(job: &api::JobStatus, visitor: &Visitor) -> Markup {
         @if job.state() < api::JobState::Committing {
             (visitor.confirmed_button(&url("cancel"), "Cancel", "Cancel this job?"))
         }
-        @if can_retry {
+        @if can_retry && job.withheld.is_empty() && visitor.may("jobs.submit") {
             (visitor.button(&url("retry"), "Retry"))
         }
     }

@@ -77,8 +77,8 @@ fn report(status: &api::JobStatus, reporting: &mut Reporting) -> Result<(), Fail
     reporting.log(&format!("wrote {written}{place}"));
     if status.bad_records > 0 {
         let bad = counted(status.bad_records, "bad record");
-        let list = bad_records(status);
-        reporting.log(&format!("skipped {bad}: see {output}/{list}"));
+        let advice = if output.is_empty() { String::new() } else { format!(": see {output}/{}", bad_records(status)) };
+        reporting.log(&format!("skipped {bad}{advice}"));
     }
 
     if !counters.is_empty() {
