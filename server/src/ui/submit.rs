@@ -59,6 +59,28 @@ pub(crate) enum Field {
 }
 
 impl Field {
+    /// The name under which the browser sends it, which is that of its member of [`Form`].
+    fn name(self) -> &'static str {
+        match self {
+            Self::App => "app",
+            Self::Files => "files",
+            Self::Mapper => "mapper",
+            Self::Reducer => "reducer",
+            Self::Flags => "flags",
+            Self::Inputs => "inputs",
+            Self::Uploads => "uploads",
+            Self::Output => "output",
+            Self::Overwrite => "overwrite",
+            Self::Maps => "maps",
+            Self::Parts => "reducers",
+            Self::Format => "format",
+            Self::Encoding => "encoding",
+            Self::BadRecords => "bad_records",
+            Self::Compress => "compress",
+            Self::AllowEmpty => "allow_empty",
+        }
+    }
+
     fn label(self) -> &'static str {
         match self {
             Self::App => "App",
@@ -128,7 +150,7 @@ fn app_select(form: &Form, apps: &[api::AppInfo], pushed: &[api::PushedApp]) -> 
     html! {
         label {
             (Field::App.label())
-            select name="app" {
+            select name=(Field::App.name()) {
                 optgroup label="Built in" {
                     @for app in apps.iter().filter(is_built_in) {
                         option value=(app.name) selected[app.name == form.app] { (app.name) }
@@ -157,26 +179,14 @@ fn app_fields(form: &Form) -> Markup {
         label {
             (Field::Files.label())
             input type="file" data-part="app" multiple;
-            small { "Only for your own code: scripts, Python files, or a .wasm component. The first .py file is the job." }
+            small { "Your own code: scripts, Python files, or a .wasm component. With python, the first is the job." }
         }
         ul.chosen data-list="app" aria-label=(Field::Files.label()) {}
         div.pair.scripts {
-            label {
-                (Field::Mapper.label())
-                input type="text" name="mapper" value=(form.mapper) placeholder="required" spellcheck="false";
-                small { "A script's name, such as map.py, or a command." }
-            }
-            label {
-                (Field::Reducer.label())
-                input type="text" name="reducer" value=(form.reducer) placeholder="none" spellcheck="false";
-                small { "Without one, the mapper's lines are sorted." }
-            }
+            (text_field(Field::Mapper, &form.mapper, "required", "A script's name, such as map.py, or a command."))
+            (text_field(Field::Reducer, &form.reducer, "none", "Without one, the mapper's lines are sorted."))
         }
-        label {
-            (Field::Flags.label())
-            input type="text" name="flags" value=(form.flags) placeholder="--k 10" spellcheck="false";
-            small { "The app's own flags and values, as on the command line." }
-        }
+        (text_field(Field::Flags, &form.flags, "--k 10", "The app's own flags and values, as on the command line."))
     }
 }
 
@@ -184,7 +194,7 @@ fn input_and_output(form: &Form) -> Markup {
     html! {
         label {
             (Field::Inputs.label())
-            textarea name="inputs" rows="3" placeholder="books/" spellcheck="false" { (form.inputs) }
+            textarea name=(Field::Inputs.name()) rows="3" placeholder="books/" spellcheck="false" { (form.inputs) }
             small { "Files, folders/ or globs in the store, one per line." }
         }
         label {
@@ -194,21 +204,22 @@ fn input_and_output(form: &Form) -> Markup {
         ul.chosen data-list="input" aria-label=(Field::Uploads.label()) {}
         label {
             (Field::Output.label())
-            input type="text" name="output" value=(form.output) required spellcheck="false";
+            input type="text" name=(Field::Output.name()) value=(form.output) required spellcheck="false";
         }
         label.check {
-            input type="checkbox" name="overwrite" checked[form.overwrite.is_some()];
+            input type="checkbox" name=(Field::Overwrite.name()) checked[form.overwrite.is_some()];
             " " (Field::Overwrite.label())
         }
         div.pair {
             label {
                 (Field::Maps.label())
-                input type="number" name="maps" min="1" max=(MAX_TASKS) value=(form.maps) placeholder="automatic";
+                input type="number" name=(Field::Maps.name()) min="1" max=(MAX_TASKS) value=(form.maps)
+                    placeholder="automatic";
                 small { "About this many: files are cut at whole MiB." }
             }
             label {
                 (Field::Parts.label())
-                input type="number" name="reducers" min="1" max=(limits::PARTS) value=(form.reducers)
+                input type="number" name=(Field::Parts.name()) min="1" max=(limits::PARTS) value=(form.reducers)
                     placeholder="automatic";
                 small { "One reducer writes each part." }
             }
@@ -223,24 +234,16 @@ fn more_options(form: &Form) -> Markup {
         details open[is_filled] {
             summary { "More options" }
             div.pair {
-                label {
-                    (Field::Format.label())
-                    input type="text" name="format" value=(form.format) placeholder="lines" spellcheck="false";
-                    small { "Such as csv, json, xml:NAME or whole." }
-                }
-                label {
-                    (Field::Encoding.label())
-                    input type="text" name="encoding" value=(form.encoding) placeholder="utf-8" spellcheck="false";
-                    small { "Of the inputs, such as latin-1." }
-                }
+                (text_field(Field::Format, &form.format, "lines", "Such as csv, json, xml:NAME or whole."))
+                (text_field(Field::Encoding, &form.encoding, "utf-8", "Of the inputs, such as latin-1."))
                 label {
                     (Field::BadRecords.label())
-                    input type="number" name="bad_records" min="0" max=(limits::BAD_RECORDS) value=(form.bad_records)
-                        placeholder="0";
+                    input type="number" name=(Field::BadRecords.name()) min="0" max=(limits::BAD_RECORDS)
+                        value=(form.bad_records) placeholder="0";
                 }
                 label {
                     (Field::Compress.label())
-                    select name="compress" {
+                    select name=(Field::Compress.name()) {
                         option value="" { "as the app does" }
                         @for codec in ["gzip", "zstd"] {
                             option value=(codec) selected[codec == form.compress] { (codec) }
@@ -249,9 +252,19 @@ fn more_options(form: &Form) -> Markup {
                 }
             }
             label.check {
-                input type="checkbox" name="allow_empty" checked[form.allow_empty.is_some()];
+                input type="checkbox" name=(Field::AllowEmpty.name()) checked[form.allow_empty.is_some()];
                 " " (Field::AllowEmpty.label())
             }
+        }
+    }
+}
+
+fn text_field(field: Field, value: &str, placeholder: &str, hint: &str) -> Markup {
+    html! {
+        label {
+            (field.label())
+            input type="text" name=(field.name()) value=(value) placeholder=(placeholder) spellcheck="false";
+            small { (hint) }
         }
     }
 }

@@ -188,8 +188,8 @@ impl Site {
         Self { node: Node::start(&folder, "serve", "data", "--processes isolated"), folder }
     }
 
-    /// Sends `FIELD=VALUE&…`, where `files` has names of scripts with commas between them. Returns the job's id, or the
-    /// refusal.
+    /// Sends `FIELD=VALUE&…`, where `files` has the names of scripts with commas between them.
+    /// Returns the job's id, or the refusal.
     fn submit(&self, fields: &str) -> Result<String, String> {
         let at = &self.node.address;
         let headers = format!("{FORM}Origin: http://{at}\r\n");
@@ -234,7 +234,7 @@ fn nothing_in_the_form_is_ignored() {
     let site = Site::start();
     site.folder.file("store/taken/notes.txt", "");
     site.folder.file("job.py", "def map(key, value):\n    yield value, 1\n");
-    site.folder.out(&format!("app push mine python job.py --at {}", site.node.address));
+    site.folder.out(&format!("app push mine job.py --at {}", site.node.address));
 
     for (fields, refusal) in [
         ("app=wordcount&files=map.sh", "wordcount does not use map.sh; choose the “App” that runs it"),
@@ -274,7 +274,7 @@ fn nothing_in_the_form_is_ignored() {
     for (fields, command) in [
         ("app=streaming&mapper=cat&reducers=2&flags=-numReduceTasks 2&output=a", "--reducers 2"),
         ("app=streaming&mapper=cat&flags=-D mapreduce.map.maxattempts=9&output=b", "--max-attempts 9"),
-        ("app=wordcount&inputs=in/\nin/&output=c", "submit wordcount in/ -o c"),
+        ("app=wordcount&inputs=in/\nin/&output=c", "submit wordcount -o c in/<"),
     ] {
         let html = site.page_of(fields);
         assert!(html.contains("badge completed") && html.contains(command), "{fields}: {html}");
@@ -287,17 +287,25 @@ fn the_error_of_a_job_names_the_field_that_mends_it() {
     site.folder.file("store/empty/a.txt", "");
     site.folder.file("store/latin/a.csv", b"name\nJos\xE9\n");
 
+    let first = site.submit("app=wordcount&output=a").unwrap();
+    site.folder.out(&format!("job watch {first} --at {}", site.node.address));
+
+    let replaces = "app=wordcount&inputs=empty/&output=a&overwrite=on";
+    let converts = "app=sort&inputs=latin/&output=b&format=csv&flags=--header --output-format jsonl";
     for (fields, advice, mend) in [
-        ("app=wordcount&inputs=empty/&output=a", "tick “Allow an empty result” in the form", "allow_empty=on"),
-        ("app=sort&inputs=latin/&output=b&format=csv&flags=--output-format jsonl", "“Encoding”", "encoding=latin-1"),
+        (replaces, "tick “Allow an empty result” in the form", "allow_empty=on"),
+        (converts, "set “Encoding” in the form", "encoding=latin-1"),
     ] {
         let html = site.page_of(fields);
         assert!(html.contains("badge failed") && html.contains(advice), "{fields}: {html}");
-        assert!(!html.contains("--allow-empty") && !html.contains("--encoding"), "{fields}: {html}");
+        for words in ["--allow-empty", "--encoding", "`gristmill"] {
+            assert!(!html.contains(words), "{fields} names {words}: {html}");
+        }
+
         let html = site.page_of(&format!("{fields}&{mend}"));
         assert!(html.contains("badge completed"), "{fields}: {html}");
     }
 
-    let (_, _, html) = asked(&site.node.address, "GET", "/ui/jobs/999999", "", "");
-    assert!(!html.contains("`gristmill"), "{html}");
+    let (_, _, html) = asked(&site.node.address, "GET", &format!("/ui/jobs/{first}999"), "", "");
+    assert!(html.contains("see the Jobs page"), "{html}");
 }

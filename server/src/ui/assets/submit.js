@@ -200,7 +200,7 @@ function setUp(form) {
     const job = await post(form.action, fields);
 
     // Back may return to this very page. A submission from there is another job.
-    key = randomKey();
+    addEventListener('pageshow', () => { key = randomKey(); }, { once: true });
     location.assign(job);
   }
 

@@ -6,7 +6,7 @@ use maud::{Markup, html};
 
 use super::View;
 use crate::metrics::enum_label;
-use crate::ui::time;
+use crate::ui::{advice, time};
 
 /// Quotes words for a shell.
 pub fn shell_line<'w>(words: impl IntoIterator<Item = &'w str>) -> String {
@@ -181,7 +181,7 @@ pub(super) fn events(view: &View<'_>) -> Markup {
                                     @match event.kind() {
                                         Kind::FailedJob => {}
                                         Kind::Pass => (super::link(view, &event.detail)),
-                                        _ => (event.detail),
+                                        _ => (advice::message(&event.detail)),
                                     }
                                 }
                             }

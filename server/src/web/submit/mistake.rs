@@ -48,7 +48,7 @@ pub(super) enum Mistake {
     FixedParts { app: String, wanted: u32, fixed: u32 },
     #[error("{field} has no effect, because {app} with these {Flags} has no reducers; empty the field")]
     NoReducers { field: Field, app: String },
-    #[error("{Flags} already says how the inputs are divided; remove that, or else {0}")]
+    #[error("{Flags} already says how the inputs are divided, so {0} has no effect; remove one of them")]
     FixedDivision(String),
     #[error("{Maps} is {wanted}, but these inputs make at least {fewest}; raise the number, or empty the field")]
     TooFewMaps { wanted: u64, fewest: u64 },
