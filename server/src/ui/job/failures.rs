@@ -13,7 +13,7 @@ use maud::{Markup, html};
 use super::causes::{Cause, causes};
 use super::{View, log_url};
 use crate::trace::{Attempt, Stage};
-use crate::ui::time;
+use crate::ui::{advice, time};
 
 /// Maximum causes shown, apart from the one that ended the job.
 const MAX_CAUSES: usize = 10;
@@ -56,8 +56,8 @@ fn ending(view: &View<'_>, error: &api::JobError, fatal: Option<(Cause<'_>, &Att
     let has_failed = view.job.state() != api::JobState::Cancelled;
     // The advice for a failed task has the command that reruns it, which the page shows below the attempts.
     let next_step = match (&fatal, error.reason()) {
-        (Some(_), Reason::TaskFailed) => "Correct the cause, and retry the job.",
-        _ => error.next_step.as_str(),
+        (Some(_), Reason::TaskFailed) => "Correct the cause, and retry the job.".into(),
+        _ => advice::next_step(&error.next_step),
     };
 
     html! {
@@ -105,7 +105,7 @@ fn others(view: &View<'_>, causes: &[Cause<'_>]) -> Markup {
 fn message(text: &str) -> Markup {
     html! {
         @if !text.is_empty() {
-            pre tabindex="0" { (text) }
+            pre tabindex="0" { (advice::message(text)) }
         }
     }
 }
@@ -139,7 +139,7 @@ fn attempts(view: &View<'_>, cause: &[&Attempt], last: &Attempt) -> Markup {
                             td { (time(attempt.ended_ms)) }
                             td.text {
                                 @if is_new_text {
-                                    small { code { (detail(attempt)) } }
+                                    small { code { (advice::message(&detail(attempt))) } }
                                 }
                             }
                         }
