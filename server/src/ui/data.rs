@@ -1,39 +1,64 @@
-//! Pages for files in the store: the content of a folder, the beginning of a file, and the logs of tasks.
+//! Pages for files in the store: the content of a folder, and the beginning of a file.
 
-use std::collections::BTreeMap;
-
+use gristmill_cluster::control::rights::SHARED;
+use gristmill_cluster::store::Name;
+use gristmill_engine::output::commit::SUCCESS;
+use gristmill_engine::output::table::Table;
 use gristmill_proto::v1 as api;
 use maud::{Markup, html};
 
-use super::job::heading;
 use super::{Sections, Visitor, encoded, size, time};
 use gristmill_engine::sizes::counted;
 
-/// Files and folders directly inside a folder.
-#[derive(Default)]
-struct Listing<'f> {
-    /// Subfolders by name, each with (number of files below it, their total bytes, latest modification time).
-    folders: BTreeMap<&'f str, (u64, u64, u64)>,
-    files: Vec<(&'f str, &'f api::FileInfo)>,
+/// One page of what is directly in a folder.
+pub(crate) struct Listing<'l> {
+    /// Ends in '/', or is empty for the root.
+    pub(crate) folder: &'l str,
+    pub(crate) page: &'l api::ListDataResponse,
+    pub(crate) is_first_page: bool,
+    /// The manifest of `page.output`, if the folder is the output of a job, or lies in one.
+    pub(crate) table: Option<&'l Table>,
 }
 
-impl<'f> Listing<'f> {
-    fn of(folder: &str, files: &'f [api::FileInfo]) -> Self {
-        let mut listing = Self::default();
-        for file in files {
-            let Some(rest) = file.name.strip_prefix(folder) else { continue };
-            match rest.split_once('/') {
-                Some((name, _)) => {
-                    let (files, bytes, modified_ms) = listing.folders.entry(name).or_default();
-                    *files += 1;
-                    *bytes += file.bytes;
-                    *modified_ms = file.modified_ms.max(*modified_ms);
-                }
-                None => listing.files.push((rest, file)),
+impl Listing<'_> {
+    fn has_entries(&self) -> bool {
+        !self.page.files.is_empty() || !self.page.folders.is_empty()
+    }
+
+    fn is_only_page(&self) -> bool {
+        self.is_first_page && self.page.next_page_token.is_empty()
+    }
+
+    /// The question before a file or folder is removed. `None` for a part, which cannot be removed by itself.
+    fn removal_question(&self, name: &str) -> Option<String> {
+        let output = &self.page.output;
+        if let Some(table) = self.table
+            && let Some(path) = name.strip_prefix(output)
+        {
+            if table.part(path).is_some() {
+                return None;
+            }
+            if path == SUCCESS {
+                return Some(format!("Remove {name}? No job can then add to {output}, and its history is lost."));
+            }
+            if let Some(rows) = rows_below(table, path) {
+                return Some(format!("Drop the partition {path} with its {} from {output}?", counted(rows, "row")));
             }
         }
-        listing
+
+        if name.ends_with('/') {
+            return Some(format!("Remove the folder {name} and everything in it?"));
+        }
+        Some(format!("Remove {name}?"))
     }
+}
+
+/// The rows that a table has in and below one of its folders. `None` unless that is a partition.
+fn rows_below(table: &Table, path: &str) -> Option<u64> {
+    if !path.ends_with('/') {
+        return None;
+    }
+    table.parts_below(path).map(|part| part.summary.records).reduce(u64::saturating_add)
 }
 
 /// The folder that contains a file or a folder. A folder's name ends in '/', or is empty for the root.
@@ -51,42 +76,48 @@ fn download_url(name: &str) -> String {
     format!("/ui/data/file?name={}", encoded(name))
 }
 
-/// Renders the contents of `folder`, which ends in '/' or is empty for the root. `more` is true if `files` is
-/// incomplete.
-pub(crate) fn sections(folder: &str, files: &[api::FileInfo], more: bool, visitor: &Visitor) -> Sections {
-    let listing = Listing::of(folder, files);
-    let list = html! {
-        @if files.is_empty() {
-            p.empty { "This folder is empty." }
-        } @else {
-            (table(folder, &listing, visitor))
-        }
-        @if more {
-            p.hint {
-                "Some files are not shown. To list all, run "
-                code { "gristmill data ls " (folder) }
-            }
+pub(crate) fn sections(listing: &Listing<'_>, visitor: &Visitor) -> Sections {
+    let forms = html! {
+        @if let Some(table) = listing.table {
+            (partition_note(listing, table))
+        } @else if let Some(target) = upload_target(listing.folder, visitor) {
+            (upload(listing.folder, target, visitor))
         }
     };
+    vec![("folder", title(listing, visitor)), ("upload", forms), ("files", entries(listing, visitor))]
+}
 
-    let may_write = visitor.may("data.write") || visitor.may("data.write.any");
-    let can_be_input = !folder.is_empty() && !files.is_empty();
-    let title = html! {
+fn title(listing: &Listing<'_>, visitor: &Visitor) -> Markup {
+    let Listing { folder, page, table, .. } = *listing;
+    let can_be_input = !folder.is_empty() && listing.has_entries();
+    html! {
         div.title {
             (breadcrumbs(folder))
-            @if can_be_input && visitor.may("jobs.submit") {
-                div.actions {
+            div.actions {
+                @for (place, label) in [(visitor.prefix.as_str(), "Your files"), (SHARED, "Shared files")] {
+                    @if !place.is_empty() && place != folder {
+                        a href=(address(place)) { (label) }
+                    }
+                }
+                @if can_be_input && visitor.may("jobs.submit") {
                     a.button href=(format!("/ui/submit?below={}", encoded(folder))) { "Use as input" }
+                }
+                @if table.is_some() && page.output == folder {
+                    a.button.primary href=(format!("/ui/data/output?below={}", encoded(folder))) download { "Download" }
                 }
             }
         }
-    };
-    let upload_form = html! {
-        @if may_write {
-            (upload(folder, visitor))
+    }
+}
+
+fn partition_note(listing: &Listing<'_>, table: &Table) -> Markup {
+    let output = &listing.page.output;
+    let rows = listing.folder.strip_prefix(output).and_then(|path| rows_below(table, path));
+    html! {
+        @if let Some(rows) = rows {
+            p { "This partition has " (counted(rows, "row")) " of the table " a href=(address(output)) { (output) } }
         }
-    };
-    vec![("folder", title), ("upload", upload_form), ("files", list)]
+    }
 }
 
 /// Breadcrumbs for a folder or a file, with a link to each enclosing folder.
@@ -115,25 +146,81 @@ fn breadcrumbs(name: &str) -> Markup {
     }
 }
 
-fn upload(folder: &str, visitor: &Visitor) -> Markup {
-    let target = if folder.is_empty() { &visitor.prefix } else { folder };
+/// The folder that the forms on the page of `folder` write to.
+fn upload_target<'f>(folder: &'f str, visitor: &'f Visitor) -> Option<&'f str> {
+    if may_write(visitor, folder) {
+        return Some(folder);
+    }
+
+    let leads_to_own_folder = visitor.prefix.starts_with(folder) && may_write(visitor, &visitor.prefix);
+    leads_to_own_folder.then_some(visitor.prefix.as_str())
+}
+
+/// Only the server knows who may write to an attached bucket, so its pages offer all forms.
+fn may_write(visitor: &Visitor, name: &str) -> bool {
+    let is_in_own_folder = !visitor.prefix.is_empty() && name.starts_with(&visitor.prefix);
+    let is_in_bucket = !Name::scheme(name).is_empty();
+    visitor.may("data.write.any") || (visitor.may("data.write") && (is_in_own_folder || is_in_bucket))
+}
+
+/// The forms that upload files and create a folder. `assets/data.js` fills in the question and the report.
+fn upload(folder: &str, target: &str, visitor: &Visitor) -> Markup {
     html! {
+        @if target != folder {
+            p { "New files and folders go to " strong { (target) } }
+        }
         form.filter data-upload=(target) {
-            label {
-                @if target != folder {
-                    "Upload to "
-                    strong { (target) }
-                    " "
-                }
-                input aria-label="Files to upload" type="file" name="files" multiple required;
-            }
+            label { "Files " input type="file" name="files" multiple; }
+            label { "Folder " input type="file" name="folder" webkitdirectory; }
             button { "Upload" }
             output aria-live="polite" {}
+        }
+        div #existing .card role="alert" hidden {
+            p {}
+            div.filter {
+                button type="button" value="replace" { "Replace" }
+                button type="button" value="skip" { "Skip" }
+                button.plain type="button" value="cancel" { "Cancel the upload" }
+            }
+        }
+        div #uploaded role="status" {}
+        form.filter method="post" action="/ui/data/folder" {
+            (visitor.form_key())
+            input type="hidden" name="below" value=(target);
+            input name="name" aria-label="Name of a new folder" placeholder="Name of a new folder" required;
+            button { "Create folder" }
         }
     }
 }
 
-fn table(folder: &str, listing: &Listing<'_>, visitor: &Visitor) -> Markup {
+fn entries(listing: &Listing<'_>, visitor: &Visitor) -> Markup {
+    let Listing { folder, page, is_first_page, .. } = *listing;
+    html! {
+        @if listing.has_entries() {
+            (table(listing, visitor))
+        } @else if listing.is_only_page() {
+            p.empty { "This folder is empty." }
+        }
+        @if !page.left_out.is_empty() {
+            p.hint { "Not shown, because they are links or their names are not valid: " (page.left_out.join(", ")) }
+        }
+        @if !listing.is_only_page() {
+            p.filter {
+                @if !is_first_page {
+                    a href=(address(folder)) { "First page" }
+                }
+                @if !page.next_page_token.is_empty() {
+                    a rel="next" href=(format!("{}&after={}", address(folder), encoded(&page.next_page_token))) {
+                        "Next page"
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn table(listing: &Listing<'_>, visitor: &Visitor) -> Markup {
+    let short_name = |name: &str| name.strip_prefix(listing.folder).unwrap_or(name).to_string();
     html! {
         div.scrolls {
             table {
@@ -146,35 +233,30 @@ fn table(folder: &str, listing: &Listing<'_>, visitor: &Visitor) -> Markup {
                     }
                 }
                 tbody {
-                    @for (name, (files, bytes, modified_ms)) in &listing.folders {
-                        @let full_name = format!("{folder}{name}/");
+                    @for folder in &listing.page.folders {
+                        // The figures of a large folder cover only some of its files.
+                        @let at_least = if folder.has_more { "at least " } else { "" };
                         tr {
                             td {
-                                a href=(address(&full_name)) { (name) "/" }
+                                a href=(address(&folder.name)) { (short_name(&folder.name)) }
                                 " "
-                                span.id { (counted(*files, "file")) }
+                                span.id { (at_least) (counted(folder.files, "file")) }
                             }
-                            td.number { (size(*bytes)) }
-                            td { (time(*modified_ms)) }
-                            td.buttons {
-                                @if may_remove(visitor, &full_name) {
-                                    (remove_button(&full_name))
-                                }
-                            }
+                            td.number { (at_least) (size(folder.bytes)) }
+                            td { @if !folder.has_more { (time(folder.modified_ms)) } }
+                            td.buttons { (remove_button(listing, &folder.name, visitor)) }
                         }
                     }
-                    @for (name, file) in &listing.files {
+                    @for file in &listing.page.files {
                         tr {
                             td {
-                                a href=(format!("/ui/data/view?name={}", encoded(&file.name))) { (name) }
+                                a href=(format!("/ui/data/view?name={}", encoded(&file.name))) { (short_name(&file.name)) }
                             }
                             td.number { (size(file.bytes)) }
                             td { (time(file.modified_ms)) }
                             td.buttons {
                                 a href=(download_url(&file.name)) download { "Download" }
-                                @if may_remove(visitor, &file.name) {
-                                    (remove_button(&file.name))
-                                }
+                                (remove_button(listing, &file.name, visitor))
                             }
                         }
                     }
@@ -184,23 +266,17 @@ fn table(folder: &str, listing: &Listing<'_>, visitor: &Visitor) -> Markup {
     }
 }
 
-fn may_remove(visitor: &Visitor, name: &str) -> bool {
-    let is_in_own_folder = !visitor.prefix.is_empty() && name.starts_with(&visitor.prefix);
-    visitor.may("data.write.any") || (is_in_own_folder && visitor.may("data.write"))
-}
-
-/// The button that removes a file, or a folder if the name ends in '/'.
-fn remove_button(name: &str) -> Markup {
-    let question = if name.ends_with('/') {
-        format!("Remove the folder {name} and everything in it?")
-    } else {
-        format!("Remove {name}?")
-    };
-
+/// The button that removes a file, or a folder if the name ends in '/'. Nothing if that is not possible.
+fn remove_button(listing: &Listing<'_>, name: &str, visitor: &Visitor) -> Markup {
     html! {
-        form.inline method="post" action="/ui/data/remove" data-confirm=(question) {
-            input type="hidden" name="name" value=(name);
-            button.plain { "Remove" }
+        @if may_write(visitor, name) {
+            @if let Some(question) = listing.removal_question(name) {
+                form.inline method="post" action="/ui/data/remove" data-confirm=(question) {
+                    (visitor.form_key())
+                    input type="hidden" name="name" value=(name);
+                    button.plain { "Remove" }
+                }
+            }
         }
     }
 }
@@ -222,55 +298,4 @@ pub(crate) fn view(name: &str, text: &str, is_complete: bool) -> Sections {
         pre.preview.card tabindex="0" { (text) }
     };
     vec![("folder", title), ("file", shown)]
-}
-
-/// Renders the log lines of a job's tasks, or of one task. `left_out` is the number of earlier lines that are not
-/// shown.
-pub(crate) fn log(
-    job: &api::JobStatus,
-    task: &str,
-    lines: &[api::LogLine],
-    left_out: u64,
-    visitor: &Visitor,
-) -> Sections {
-    let log = html! {
-        @if !task.is_empty() {
-            h2 { "Log of " (task) }
-        }
-        @if left_out > 0 {
-            p.hint.command {
-                "Not shown: " (counted(left_out, "earlier line")) ". To print all, run "
-                code { "gristmill job logs " (job.id) }
-            }
-        }
-        @if lines.is_empty() {
-            p.empty { "No log lines." }
-        } @else {
-            div.scrolls {
-                table.log {
-                    thead {
-                        tr {
-                            th { "Time" }
-                            th { "Task" }
-                            th { "Attempt" }
-                            th { "Worker" }
-                            th { "Line" }
-                        }
-                    }
-                    tbody {
-                        @for line in lines {
-                            tr {
-                                td { (time(line.time_ms)) }
-                                td { (line.task) }
-                                td { (line.attempt) }
-                                td { (line.worker) }
-                                td.text { code { (line.line) } }
-                            }
-                        }
-                    }
-                }
-            }
-        }
-    };
-    vec![("state", heading(job, Some(visitor), "/log")), ("log", log)]
 }

@@ -1,4 +1,5 @@
-//! What the page of a folder shows if it is the output of a job: its columns, first rows and commits.
+//! What the page of a folder shows if it is the output of a job: its columns, first rows and commits. The job's
+//! page shows the same rows.
 
 use gristmill_engine::convert::Glimpse;
 use gristmill_engine::output::table::{State, Summary};
@@ -11,16 +12,8 @@ use super::{encoded, size, time};
 /// Number of the latest commits that are shown.
 const COMMITS: usize = 10;
 
-pub(crate) struct Overview {
-    pub(crate) state: State,
-    /// The name and the type of each column, if the table has recorded them.
-    pub(crate) types: Vec<(String, String)>,
-    /// The beginning of the first part, or why it cannot be read.
-    pub(crate) glimpse: Result<Glimpse, String>,
-}
-
-pub(crate) fn overview(overview: &Overview) -> Markup {
-    let Overview { state, types, glimpse } = overview;
+/// `glimpse` has the first rows, or why they cannot be read.
+pub(crate) fn overview(state: &State, glimpse: &Result<Glimpse, String>) -> Markup {
     html! {
         p #totals {
             (counted(state.rows, "row")) " of " (state.format) ", " (size(state.bytes)) " in "
@@ -29,34 +22,26 @@ pub(crate) fn overview(overview: &Overview) -> Markup {
                 " and " (counted(state.partitions.len() as u64, "partition"))
             }
         }
-        @match glimpse {
-            Ok(glimpse) => (rows(glimpse, types)),
-            Err(why) => p.notice { "The first rows cannot be shown: " (why) },
-        }
+        (rows(glimpse))
         @if !state.commits.is_empty() {
             (commits(&state.commits))
         }
     }
 }
 
-/// The table's columns take precedence, because later parts may have added some or widened their types.
-fn rows(glimpse: &Glimpse, types: &[(String, String)]) -> Markup {
-    let mut columns = types.to_vec();
-    for column in &glimpse.columns {
-        if columns.iter().all(|(name, _)| *name != column.0) {
-            columns.push(column.clone());
-        }
-    }
+pub(crate) fn rows(glimpse: &Result<Glimpse, String>) -> Markup {
+    let glimpse = match glimpse {
+        Ok(glimpse) => glimpse,
+        Err(why) => return html! { p.notice { "The first rows cannot be shown: " (why) } },
+    };
 
-    let positions: Vec<_> =
-        columns.iter().map(|(name, _)| glimpse.columns.iter().position(|(other, _)| other == name)).collect();
     html! {
-        @if !columns.is_empty() {
+        @if !glimpse.columns.is_empty() {
             div.scrolls {
                 table #rows {
                     thead {
                         tr {
-                            @for (name, type_name) in &columns {
+                            @for (name, type_name) in &glimpse.columns {
                                 th { strong { (name) } small { (type_name) } }
                             }
                         }
@@ -64,10 +49,9 @@ fn rows(glimpse: &Glimpse, types: &[(String, String)]) -> Markup {
                     tbody {
                         @for row in &glimpse.rows {
                             tr {
-                                @for position in &positions {
-                                    @let cell = position.and_then(|position| row.get(position)?.as_ref());
+                                @for position in 0..glimpse.columns.len() {
                                     td {
-                                        @match cell {
+                                        @match row.get(position).and_then(Option::as_ref) {
                                             Some(text) => span.cut title=(text) { (text) },
                                             None => span.id { "null" },
                                         }
@@ -78,6 +62,9 @@ fn rows(glimpse: &Glimpse, types: &[(String, String)]) -> Markup {
                     }
                 }
             }
+        }
+        @if glimpse.may_lack_columns {
+            p.hint { "These columns come from a sample. Other rows of JSON may have further keys." }
         }
     }
 }

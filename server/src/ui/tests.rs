@@ -54,8 +54,14 @@ fn names_from_users_are_escaped() {
         preview: Some(&preview),
         command: None,
     };
-    let file = api::FileInfo { name: format!("{HOSTILE}/{HOSTILE}"), ..Default::default() };
-    let other = api::FileInfo { name: hostile(), ..Default::default() };
+    let files = api::ListDataResponse {
+        files: vec![api::FileInfo { name: hostile(), ..Default::default() }],
+        folders: vec![api::FolderInfo { name: format!("{HOSTILE}/"), ..Default::default() }],
+        left_out: vec![hostile()],
+        next_page_token: hostile(),
+        output: String::new(),
+    };
+    let listing = data::Listing { folder: "", page: &files, is_first_page: true, table: None };
     let worker = api::Worker { name: hostile(), apps: vec![hostile()], state: hostile(), ..Default::default() };
     let pool = api::Pool { name: hostile(), notices: vec![hostile()], ..Default::default() };
     let line = api::LogLine { line: hostile(), worker: hostile(), task: hostile(), ..Default::default() };
@@ -71,7 +77,7 @@ fn names_from_users_are_escaped() {
     for (page, sections) in [
         ("job", job::sections(&view)),
         ("jobs", jobs::sections(&jobs, &wanted, 9)),
-        ("data", data::sections("", &[file, other], true, &visitor)),
+        ("data", data::sections(&listing, &visitor)),
         ("file", data::view(HOSTILE, HOSTILE, false)),
         ("log", log::sections(&job, HOSTILE, &[line], 3, &visitor)),
         ("workers", cluster::workers(&[worker], &[pool], &visitor)),

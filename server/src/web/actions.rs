@@ -104,7 +104,7 @@ pub(super) async fn post(visit: Visit, parts: &[&str], request: Request) -> Resu
         ["submit"] => submit::submitted(&visit, fields(request).await?).await,
         ["jobs", id, "cancel"] => job_forms::cancel(&visit, id).await,
         ["jobs", id, "retry"] => job_forms::retry(&visit, id, request).await,
-        ["data", "remove"] => data::remove(&visit, fields(request).await?).await,
+        ["data", parts @ ..] => data::post(&visit, parts, fields(request).await?).await,
         ["workers" | "pools", ..] => workers::post(&visit, parts, request).await,
         ["users", parts @ ..] => users::post(&visit, parts, fields(request).await?).await,
         _ => Err(Status::not_found("there is no form at this address")),

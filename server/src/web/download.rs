@@ -1,4 +1,4 @@
-//! The Download of a job's page. It is one file if the output's parts form one, and otherwise a tar archive of them.
+//! The Download of a job's result or of a table. It is one file if the parts form one, and otherwise a tar archive.
 
 use std::io;
 
@@ -9,7 +9,7 @@ use bytes::Bytes;
 use gristmill_proto::v1 as api;
 use gristmill_proto::v1::part_header::Concatenation;
 use tokio_stream::{Stream, StreamExt as _};
-use tonic::Status;
+use tonic::{Status, Streaming};
 
 use super::as_file;
 use super::session::Visit;
@@ -21,17 +21,36 @@ const BLOCK: usize = 512;
 /// Sends the whole result of a job, or one part of it.
 pub(super) async fn result(visit: &Visit, job: &str, part: Option<u32>) -> Result<Response, Status> {
     let request = visit.call.request(api::ResultRequest { job: job.into(), part });
-    let mut rest = visit.jobs().result(request).await?.into_inner();
+    let chunks = visit.jobs().result(request).await?.into_inner();
+    match part {
+        Some(part) => send(chunks, format!("{job}-{part}"), Shape::OneFile).await,
+        None => send(chunks, format!("{job}-result"), Shape::Any).await,
+    }
+}
+
+/// Sends the parts that the output in `folder` lists.
+pub(super) async fn output(visit: &Visit, folder: &str) -> Result<Response, Status> {
+    let request = visit.call.request(api::GetDataRequest { name: folder.into(), ..Default::default() });
+    let chunks = visit.data().get(request).await?.into_inner();
+    let stem = folder.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
+    send(chunks, stem.into(), Shape::Any).await
+}
+
+#[derive(PartialEq, Eq)]
+enum Shape {
+    OneFile,
+    /// One file, or an archive.
+    Any,
+}
+
+/// `stem` is the name of the download without its extension.
+async fn send(mut rest: Streaming<api::Chunk>, stem: String, shape: Shape) -> Result<Response, Status> {
     let first = rest.message().await?.unwrap_or_default();
     let header = first.part.clone().unwrap_or_default();
     let chunks = tokio_stream::once(Ok(first)).chain(rest);
 
-    let stem = match part {
-        Some(part) => format!("{job}-{part}"),
-        None => format!("{job}-result"),
-    };
     let parts_form_no_file = matches!(header.concatenation(), Concatenation::Inexact | Concatenation::Invalid);
-    if part.is_none() && parts_form_no_file {
+    if shape == Shape::Any && parts_form_no_file {
         let name = format!("{stem}.tar");
         return Ok(attachment(archive(stem, chunks), &name));
     }

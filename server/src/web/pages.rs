@@ -8,7 +8,6 @@ use serde::Deserialize;
 use tonic::Status;
 
 use super::cluster::Cluster;
-use super::data::{all_below, file_route};
 use super::job::{Attempts, OneJob, Table};
 use super::jobs::AllJobs;
 use super::live::{Subject, Unchanging, visitor_stream};
@@ -26,8 +25,6 @@ use crate::ui::{Page, access, encoded};
 struct PageQuery {
     /// Name of a folder.
     below: String,
-    /// Name of a file.
-    name: String,
     task: String,
     part: Option<u32>,
     next: String,
@@ -63,19 +60,13 @@ pub(super) async fn get(visit: Visit, parts: &[&str], request: Request) -> Resul
             Err(Status::permission_denied("submitting jobs needs the right jobs.submit"))
         }
         ["submit"] => {
-            let form = Form { inputs: all_below(&params.below), ..Form::default() };
+            let form = Form { inputs: data::folder_name(&params.below), ..Form::default() };
             submit::form(&visit, &form, None).await
         }
         ["password"] => fixed("Password", Page::NO_TAB, access::password(&visitor, visit.must_change, None)),
         ["users"] => users::page(&visit).await,
         ["users", name, "password"] => password::page(&visit, name, request.into_parts().0.headers).await,
-        ["data"] => data::folder(&visit, &params.below).await,
-        ["data", "view"] => data::file(&visit, &params.name).await,
-        ["data", "file"] => {
-            let address = file_route(&params.name, "");
-            let response = forwarded(&visit, Method::GET, &address, Body::empty()).await?;
-            Ok(as_file(response, &params.name))
-        }
+        ["data", parts @ ..] => data::get(&visit, parts, query(&request)?).await,
         ["jobs", id, "result"] => download::result(&visit, id, params.part).await,
         ["jobs", id, "events"] => {
             let address = format!("/v1/jobs/{}/events", encoded(id));

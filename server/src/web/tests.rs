@@ -58,16 +58,6 @@ fn a_cookie_round_trips() {
 }
 
 #[test]
-fn special_characters_in_folder_names_are_escaped() {
-    for (folder, pattern) in [("", ""), ("a b/", "a b/"), ("run[1]/", "run[[]1]/**"), ("{x}?*/", "[{]x}[?][*]/**")] {
-        assert_eq!(data::all_below(folder), pattern);
-    }
-    let pattern = gristmill_cluster::store::Pattern::new(&data::all_below("{a[1]*/")).unwrap();
-    let names = |name: &str| pattern.matches(&gristmill_cluster::store::Name::new(name).unwrap());
-    assert!(names("{a[1]*/b/c") && !names("{a1x/b"));
-}
-
-#[test]
 fn files_are_sent_as_downloads() {
     let response = with_security_headers(as_file("<script>".into_response(), "a/b \"\u{e9}.html"));
     let header = |name| response.headers()[name].to_str().unwrap();

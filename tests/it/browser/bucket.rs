@@ -61,4 +61,5 @@ fn the_form_and_data_work_on_a_bucket_at_a_follower() {
     let at = cluster.follower();
     let page = Browser::at(&at);
     super::form::check(&page, &cluster.folder, &at);
+    super::data::check(&page, &cluster.folder, &at);
 }

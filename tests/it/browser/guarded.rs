@@ -44,6 +44,7 @@ const CHANGES: &[(&str, &str, &str)] = &[
     ("POST", "/ui/jobs/JOB/retry", ""),
     ("POST", "/ui/data/remove", "name=in%2Fa.txt"),
     ("POST", "/ui/data/remove", "name=in%2F"),
+    ("POST", "/ui/data/folder", "below=in%2F&name=forged"),
     ("POST", "/ui/workers/ann/drain", ""),
     ("POST", "/ui/workers/ann/remove", ""),
     ("POST", "/ui/pools/p/set", "min=0&max=0"),

@@ -80,11 +80,6 @@ impl Table {
         is_versioned(path) && version_of(path).is_some_and(|version| version > self.log.version)
     }
 
-    /// The first of its parts that has rows.
-    pub fn first_part(&self) -> Option<&PartEntry> {
-        with_records(&self.manifest.parts).next()
-    }
-
     /// Describes the table.
     pub fn state(&self) -> State {
         let mut partitions: BTreeMap<_, Partition> = BTreeMap::new();

@@ -40,6 +40,7 @@ use crate::store::Shared;
 use crate::world::World;
 pub(crate) use download::Pieces;
 pub use partitions::care_job;
+pub(crate) use partitions::is_care_job;
 
 /// Maximum bytes of content in one message.
 pub const PIECE: usize = 1 << 20;

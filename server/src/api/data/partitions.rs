@@ -31,6 +31,12 @@ pub fn care_job(table: &str, mut flags: Vec<String>) -> api::JobSpec {
     }
 }
 
+/// Whether a submission is a [`care_job`]. It adds no rows, so a user whose quota is used up may make it.
+pub(crate) fn is_care_job(request: &api::SubmitRequest) -> bool {
+    let Some(spec) = &request.spec else { return false };
+    spec.then.is_none() && spec.app.as_ref().is_some_and(|app| app.name == CARE_APP)
+}
+
 type Removal = Request<api::RemoveDataRequest>;
 
 impl Service {

@@ -41,7 +41,7 @@ use tonic::service::Routes;
 use tonic::{Code, Request, Response, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
-use super::data::Data;
+use super::data::{Data, is_care_job};
 use super::guard::{self, Call, who};
 use crate::net::channels::{Channels, Lane};
 use crate::net::grpc_status;
@@ -255,7 +255,9 @@ impl Jobs for Master {
         let received = &ReceivedCall::of(&request);
         let who = who(&request)?;
         let request = request.into_inner();
-        self.files.has_room(&who, self.quota(&who)).await?;
+        if !is_care_job(&request) {
+            self.files.has_room(&who, self.quota(&who)).await?;
+        }
         self.call_or_forward(received, self.node.submit(&who, request)).await
     }
 

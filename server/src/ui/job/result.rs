@@ -1,17 +1,21 @@
-//! The first section of a finished job's page: the output, its size, its first lines, and a download link.
+//! The first section of a finished job's page: the output, its size, its first rows, and a download link.
 
+use gristmill_cluster::control::spec::appends;
+use gristmill_engine::convert::Glimpse;
 use gristmill_engine::sizes::counted;
 use gristmill_proto::v1 as api;
 use maud::{Markup, html};
 
 use super::View;
 use crate::trace::records::{is_temporary, result_text};
-use crate::ui::data;
+use crate::ui::{data, table};
 
 /// The outcome of reading the beginning of a result.
 pub(crate) enum Preview {
-    /// The first lines.
+    /// The first lines of plain text.
     Lines(String),
+    /// The first rows of JSON, CSV or Parquet, or why they cannot be read.
+    Rows(Result<Glimpse, String>),
     /// Why the user cannot get the result: it was removed or replaced, or the user lacks the right to read it.
     Refused(String),
 }
@@ -58,10 +62,14 @@ pub(super) fn result(view: &View<'_>) -> Markup {
             Some(Preview::Lines(lines)) => {
                 pre.preview tabindex="0" aria-label="First lines" { (lines) }
             }
+            Some(Preview::Rows(glimpse)) => (table::rows(glimpse)),
             Some(Preview::Refused(why)) => {
                 p.notice { (why) }
             }
             None => {}
+        }
+        @if offers_files && job.spec.as_ref().is_some_and(appends) {
+            p.hint { "The first rows and the download are those of the whole table, as it is now." }
         }
     }
 }
