@@ -502,6 +502,47 @@ fn drain_order_reaches_the_worker_through_its_poll() {
     assert!(world.workers[0].drained);
 }
 
+/// A world whose only worker runs the first of two maps, and was asked to drain.
+fn draining_with_a_task() -> (World, u64) {
+    let (mut world, job) = started(1, 1, "maps=2 parts=1");
+    let incarnation = world.workers[0].incarnation.unwrap();
+    world.commit("ann", Action::DrainWorker(wire::DrainWorker { incarnation, ..Default::default() }));
+    world.pass_changes();
+    (world, job)
+}
+
+#[test]
+fn draining_worker_finishes_its_task_even_under_a_new_leader() {
+    let (mut world, job) = draining_with_a_task();
+    pass(&mut world, 500, &[0]);
+    world.elect(|_| true);
+    world.tick(50);
+    settle(&mut world);
+    pass(&mut world, 500, &[0]);
+    assert_eq!(tasks(&world, 0), [(Stage::Map, 0)]);
+    assert!(!world.workers[0].draining && !world.workers[0].drained, "it was told to stop its task");
+
+    finish_all(&mut world, 0);
+    pass(&mut world, 500, &[0]);
+    assert_eq!(world.state().job(job).unwrap().maps_missing(), 1);
+    assert_eq!((tasks(&world, 0), world.workers[0].draining), (Vec::new(), true));
+}
+
+#[test]
+fn draining_worker_hands_its_task_back_at_the_bound_or_when_its_pod_ends() {
+    let (mut world, _) = draining_with_a_task();
+    pass(&mut world, config().drain.as_millis() as u64 - 500, &[0]);
+    assert!(!world.workers[0].draining);
+    pass(&mut world, 1_000, &[0]);
+    assert!(world.workers[0].draining);
+
+    let (mut world, _) = draining_with_a_task();
+    let incarnation = world.workers[0].incarnation.unwrap();
+    world.handle(Input::Pools(News::Leaves { incarnation, why: "Evicted".into() }));
+    pass(&mut world, 500, &[0]);
+    assert!(world.workers[0].draining);
+}
+
 #[test]
 fn leader_that_steps_down_and_leads_again_in_the_same_term_keeps_attempts() {
     let (mut world, job) = started(2, 2, "maps=4 parts=2");

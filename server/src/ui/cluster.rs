@@ -3,7 +3,7 @@
 use gristmill_proto::v1 as api;
 use maud::{Markup, html};
 
-use super::{Sections, Visitor, confirmed_button, duration, encoded, size};
+use super::{Sections, Visitor, duration, encoded, size};
 use gristmill_engine::sizes::{counted, grouped};
 
 pub(crate) fn cluster(status: &api::ClusterStatus) -> Sections {
@@ -133,7 +133,7 @@ pub(crate) fn workers(workers: &[api::Worker], pools: &[api::Pool], visitor: &Vi
                     }
                     tbody {
                         @for worker in workers {
-                            (worker_row(worker, pools, visitor))
+                            (worker_row(worker, visitor))
                         }
                     }
                 }
@@ -149,10 +149,15 @@ pub(crate) fn workers(workers: &[api::Worker], pools: &[api::Pool], visitor: &Vi
     vec![("workers", list), ("pools", pools)]
 }
 
-fn worker_row(worker: &api::Worker, pools: &[api::Pool], visitor: &Visitor) -> Markup {
-    let is_in_pool = pools.iter().any(|pool| worker.name.starts_with(&format!("{}-", pool.name)));
-    let url = |action| format!("/ui/workers/{}/{action}", encoded(&worker.name));
-    let drain_question = format!("Drain {}? It finishes its tasks, and gets no new ones.", worker.name);
+fn worker_row(worker: &api::Worker, visitor: &Visitor) -> Markup {
+    let api::Worker { name, pool, .. } = worker;
+    let is_in_pool = !pool.is_empty();
+    let url = |action| format!("/ui/workers/{}/{action}", encoded(name));
+
+    let effect = "It gets no new tasks, finishes its running ones for up to an hour, and exits.";
+    let replacement = if is_in_pool { " Its pool may replace it." } else { "" };
+    let drain_question = format!("Drain {name}? {effect}{replacement}");
+    let remove_question = format!("Remove {name} from pool {pool}? {effect} The pool's minimum falls if necessary.");
     html! {
         tr {
             td {
@@ -181,10 +186,10 @@ fn worker_row(worker: &api::Worker, pools: &[api::Pool], visitor: &Visitor) -> M
             }
             td.buttons {
                 @if worker.state != "draining" && visitor.may("workers.drain") {
-                    (confirmed_button(&url("drain"), "Drain", &drain_question))
+                    (visitor.confirmed_button(&url("drain"), "Drain", &drain_question))
                 }
                 @if is_in_pool && visitor.may("workers.scale") {
-                    (confirmed_button(&url("remove"), "Remove", "Remove this worker?"))
+                    (visitor.confirmed_button(&url("remove"), "Remove", &remove_question))
                 }
             }
         }
@@ -223,17 +228,18 @@ fn pools(pools: &[api::Pool], visitor: &Visitor) -> Markup {
                     p.notice { (notice) }
                 }
                 @if visitor.may("workers.scale") {
-                    (scaling_forms(pool))
+                    (scaling_forms(pool, visitor))
                 }
             }
         }
     }
 }
 
-fn scaling_forms(pool: &api::Pool) -> Markup {
+fn scaling_forms(pool: &api::Pool, visitor: &Visitor) -> Markup {
     let url = |action| format!("/ui/pools/{}/{action}", encoded(&pool.name));
     html! {
         form.filter method="post" action=(url("set")) {
+            (visitor.form_key())
             label {
                 "At least "
                 input type="number" name="min" min="0" max="10000" value=(pool.min) required;
@@ -245,6 +251,7 @@ fn scaling_forms(pool: &api::Pool) -> Markup {
             button { "Set" }
         }
         form.filter method="post" action=(url("add")) {
+            (visitor.form_key())
             label {
                 "Add "
                 input type="number" name="count" min="1" max="1000" value="1" required;

@@ -74,6 +74,7 @@ pub(crate) fn leader() -> Config {
         sweep: knob!(SWEEP_INTERVAL, 1_000, 3_000),
         pool_pause: ms(100),
         level_interval: ms(500),
+        drain: ms(300),
         // `unserved` and `outage` are longer than the period in which a run injects faults.
         unserved: ms(45_000),
         outage: ms(25_000),

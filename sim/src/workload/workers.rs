@@ -31,6 +31,10 @@ impl User {
         };
 
         let pool = cluster.kubernetes.as_ref().map(|pools| pools.pool_of(machine.node));
+        // A new leader does not know the pool of a worker until it has listed the pods.
+        let is_in_its_pool = worker.pool.is_empty() || pool.as_ref().is_some_and(|pool| pool.name == worker.pool);
+        self.expect(is_in_its_pool, "a worker is listed in another pool", worker)?;
+
         match (pool, self.roll(5)) {
             (None, 0) => {
                 cluster.causes.add(Cause::Drain);

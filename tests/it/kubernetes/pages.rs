@@ -6,7 +6,8 @@ use crate::docs::{Shell, follow_in, read};
 use crate::program::{Folder, PATIENT};
 
 /// Automates a reader's manual steps: chooses values for a small cluster, fills in placeholders, types passwords, and
-/// restarts port forwarding when its pod has ended.
+/// restarts port forwarding when its pod has ended. Before it removes a worker, it checks that the page Workers offers
+/// Remove for that pod too.
 const READER: &str = r#"
 helm() {
   if [ "$1" = install ]; then set -- "${@/storageClass=longhorn/storageClass=}" -f "$SMALL"; fi
@@ -20,12 +21,22 @@ kubectl() {
     *) command kubectl "${@/#NODE/$NODE}" ;;
   esac
 }
+offers_remove() {
+  local site=https://localhost:7070
+  local visit=(curl --silent --fail --retry 20 --retry-all-errors --retry-delay 1 --cacert gristmill-ca.pem)
+  visit+=(--cookie cookies --cookie-jar cookies --header "Origin: $site")
+  "${visit[@]}" --data user=admin --data-urlencode "password=the second password" "$site/ui/login" &&
+    "${visit[@]}" --output workers.html "$site/ui/workers" &&
+    grep -q "action=\"/ui/workers/$1/remove\"" workers.html
+}
 gristmill() {
   case "$*" in
     "login admin")
       first=$(kubectl -n gristmill get secret gristmill-admin -o 'go-template={{.data.password | base64decode}}')
       command gristmill "$@" --password-stdin <<<"$first"$'\n'"the second password" ;;
-    "worker rm NAME") command gristmill worker rm "$(command gristmill workers -o name | sed -n 1p)" ;;
+    "worker rm NAME")
+      worker=$(command gristmill workers -o name | sed -n 1p)
+      offers_remove "$worker" && command gristmill worker rm "$worker" ;;
     *) command gristmill "$@" ;;
   esac
 }"#;

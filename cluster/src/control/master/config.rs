@@ -27,6 +27,8 @@ pub struct Config {
     /// A job fails when an operation, such as planning or publishing, has been retried for this long. A stream fails
     /// when its reader has sent no request for this long.
     pub outage: Duration,
+    /// How long a draining worker may take to finish its tasks. It then hands them back. A new leader counts anew.
+    pub drain: Duration,
     /// Interval between sweeps of the store. A sweep deletes objects that stale attempts wrote after their job had
     /// ended, however long ago that was.
     pub sweep: Duration,
@@ -51,6 +53,7 @@ impl Default for Config {
             avoid: Duration::from_secs(5),
             unserved: Duration::from_secs(600),
             outage: Duration::from_secs(3600),
+            drain: Duration::from_secs(3600),
             sweep: Duration::from_secs(600),
             backups: Backups::default(),
             pool_pause: Duration::from_secs(5),

@@ -83,6 +83,8 @@ pub(super) struct Worker {
     /// Name digests (`ids::tag`) of the dataset parts that the worker has written, most recently used first.
     pub(super) own_parts: VecDeque<u64>,
     pub(super) draining: bool,
+    /// When a draining worker must hand back the tasks that it has not finished.
+    pub(super) finish_by: Option<Duration>,
     /// Jobs that had tasks running on the worker when it first asked to drain.
     pub(super) jobs_before_drain: BTreeSet<u64>,
     /// Whether the worker gets no new tasks, and drains when its last task has ended.
@@ -234,6 +236,7 @@ impl Fleet {
             cached_objects: VecDeque::new(),
             own_parts: VecDeque::new(),
             draining: record.draining,
+            finish_by: None,
             jobs_before_drain: BTreeSet::new(),
             retiring: false,
             leave_reason: None,

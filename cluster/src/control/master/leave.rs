@@ -1,7 +1,8 @@
 //! Handles workers that leave the cluster because they drain, retire, lose their lease, or their pod ends.
 //!
-//! A draining worker gets no new tasks, hands its running tasks back to the leader, and uploads the segments that other
-//! workers need. Then it may exit. A retiring worker finishes its running tasks first, and then drains.
+//! A draining worker gets no new tasks, finishes its running ones, and uploads the segments that other workers need. Then
+//! it may exit. It hands its tasks back instead after a signal, when its pod is about to end, or after `Config::drain`.
+//! A worker that its pool no longer needs retires: it begins to drain only when its last task has ended.
 
 use std::collections::BTreeSet;
 
@@ -28,18 +29,18 @@ pub(super) struct Drainer<'m> {
 }
 
 impl Drainer<'_> {
-    /// Proposes to remove a worker if its lease has expired, and continues its drain if it is draining.
+    /// Continues a worker's drain if it is draining, and proposes to remove it if its lease has expired.
     pub(super) fn check_worker(&mut self, id: u64) {
         let Some(worker) = self.fleet.get(id) else { return };
         let is_dead = self.now.mono >= worker.lease_until;
         let is_draining = worker.draining;
 
-        if is_dead {
-            self.propose_remove(id);
-        }
         if is_draining {
             let worker_asks = true;
             self.handle_draining(id, worker_asks);
+        }
+        if is_dead {
+            self.propose_remove(id);
         }
     }
 
@@ -74,9 +75,10 @@ impl Drainer<'_> {
     /// Tells a draining worker which segments to upload, and proposes its removal once none are left.
     ///
     /// `worker_asks` is set if the worker's own poll asked to drain, and for the periodic check at each tick. If it is
-    /// not set, the next answer also orders the worker to drain.
+    /// not set, and the worker has no task left that it may finish, the next answer also orders it to drain.
     pub(super) fn handle_draining(&mut self, id: u64, worker_asks: bool) {
-        let Some(worker) = self.fleet.get(id) else { return };
+        let now = self.now.mono;
+        let Some(worker) = self.fleet.get_mut(id) else { return };
         if !worker.draining {
             if worker_asks {
                 self.propose_drain(id);
@@ -84,7 +86,12 @@ impl Drainer<'_> {
             return;
         }
 
-        if !worker_asks {
+        // A new leader learns of a worker's tasks only from its first poll.
+        let awaits_poll = !worker.has_polled && now < worker.lease_until;
+        let has_tasks = awaits_poll || !worker.attempts.is_empty();
+        let finish_by = *worker.finish_by.get_or_insert(now + self.config.drain);
+        let is_finishing = has_tasks && now < finish_by && worker.leave_reason.is_none();
+        if !worker_asks && !is_finishing {
             self.fleet.add_to_answer(id, |answer| answer.drain = true);
         }
 
@@ -94,9 +101,14 @@ impl Drainer<'_> {
         }
 
         let Some(worker) = self.fleet.get_mut(id) else { return };
-        if needed.is_empty() && worker.attempts.is_empty() {
+        if needed.is_empty() && !has_tasks {
             let drained = Action::WorkerDrained(wire::WorkerDrained { incarnation: id });
             return self.propose_about(id, drained);
+        }
+
+        // The next poll discards an answer that no poll waits for, and must find its uploads new.
+        if worker.waiting_since.is_none() {
+            return;
         }
 
         // List the pending uploads in every answer, because an answer may be lost. But answer the poll immediately only

@@ -41,10 +41,11 @@ impl Watchdog<'_> {
     /// Handles a job that no worker can run. Waits for one lease, since a worker may be restarting, and then restarts
     /// the job on another build if there is one. Returns an error after `Config::unserved`.
     pub(super) fn check_served(&mut self, id: u64) -> Result<(), JobError> {
+        let is_served = self.is_served(id);
         let Some(job) = self.scheduler.job_mut(id) else { return Ok(()) };
         let now = self.now.mono;
         let record = job.record.clone();
-        if self.fleet.is_offered(job.offer, &record.spec.requires) {
+        if is_served {
             job.unserved_since = None;
             return Ok(());
         }
@@ -78,6 +79,15 @@ impl Watchdog<'_> {
         );
         let next_step = "start workers that have it, or retry the job with an available build".to_string();
         Err(JobError { reason: Reason::NoWorker.into(), message, next_step })
+    }
+
+    /// Whether a worker could start tasks of a job, or a draining one still finishes some.
+    fn is_served(&self, id: u64) -> bool {
+        let Some(job) = self.scheduler.job(id) else { return false };
+        if self.fleet.is_offered(job.offer, &job.record.spec.requires) {
+            return true;
+        }
+        self.fleet.iter().any(|(_, worker)| worker.draining && self.scheduler.jobs_of(&worker.attempts).contains(&id))
     }
 
     fn explainer(&self) -> Explainer<'_> {

@@ -93,8 +93,8 @@ impl<E: MasterEnv> Cluster<'_, E> {
         })
     }
 
-    /// `Cluster.Workers`.
-    pub(super) async fn workers(&self) -> Result<api::WorkersResponse, ApiError> {
+    /// `Cluster.Workers`. `pools` has the name of each pod's pool, by the pod's UID.
+    pub(super) async fn workers(&self, pools: &BTreeMap<String, String>) -> Result<api::WorkersResponse, ApiError> {
         self.consensus.confirm().await?;
         let state = self.consensus.state();
 
@@ -135,7 +135,7 @@ impl<E: MasterEnv> Cluster<'_, E> {
                 tasks_done: view.map_or(0, |view| view.done),
                 tasks_failed: view.map_or(0, |view| view.failed),
                 load,
-                pool: String::new(),
+                pool: pools.get(&info.uid).cloned().unwrap_or_default(),
                 jobs: own_jobs.map(|job| job_name(cluster, *job)).collect(),
             }
         };

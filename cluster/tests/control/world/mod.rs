@@ -40,6 +40,7 @@ pub fn config() -> Config {
         retry: Duration::from_millis(100),
         avoid: Duration::from_millis(300),
         unserved: Duration::from_secs(3_600),
+        drain: Duration::from_secs(3),
         backups: Backups { min_running: Duration::from_millis(300), ..Backups::default() },
         ..Config::default()
     }

@@ -1,10 +1,12 @@
 //! `worker pool`, `worker add` and `worker rm`: change the number of workers in the pools that masters manage.
+//! `worker drain` ends any worker.
 //!
 //! They are subcommands of `worker`, which runs a worker if it has no subcommand. The flags of `worker` itself cannot
 //! be combined with the subcommands.
 
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Args as _, Command, value_parser};
 use gristmill_proto::v1 as api;
+use gristmill_proto::v1::cluster_client::ClusterClient;
 use gristmill_proto::v1::pools_client::PoolsClient;
 use serde_json::{Value, json};
 
@@ -20,11 +22,11 @@ const MAX_WORKERS: i64 = 10_000;
 /// Maximum number of workers that one command adds.
 const MAX_ADDED: i64 = 1_000;
 /// Names of the subcommands, for the shell.
-pub(super) const NAMES: [&str; 3] = ["pool", "add", "rm"];
+pub(super) const NAMES: [&str; 4] = ["pool", "add", "rm", "drain"];
 
 /// Adds the subcommands to the command that runs a worker.
 pub(super) fn with_subcommands(program: &str, worker: Command) -> Command {
-    let subcommands = [pool(program), add(program), rm(program)].map(ClusterArgs::augment_args);
+    let subcommands = [pool(program), add(program), rm(program), drain(program)].map(ClusterArgs::augment_args);
     worker.args_conflicts_with_subcommands(true).subcommand_negates_reqs(true).subcommands(subcommands)
 }
 
@@ -80,6 +82,13 @@ fn rm(program: &str) -> Command {
         .after_help(format!("Example:\n  {program} worker rm gristmill-big-1-0"))
 }
 
+fn drain(program: &str) -> Command {
+    Command::new("drain")
+        .about("Let a worker finish its tasks, for up to an hour, and then exit; a pool replaces it")
+        .arg(required_arg("worker", "WORKER", "Name of the worker, as workers shows it"))
+        .after_help(format!("Example:\n  {program} worker drain w1"))
+}
+
 /// Runs one of the subcommands; `None` without a subcommand, because `worker` alone runs a worker.
 pub(super) fn command(matches: &ArgMatches) -> Option<Result<(), Failure>> {
     let (subcommand, matches) = matches.subcommand()?;
@@ -93,6 +102,7 @@ pub(super) fn command(matches: &ArgMatches) -> Option<Result<(), Failure>> {
             let remove = api::RemoveWorkerRequest { worker: text(matches, "worker") };
             change_pool(matches, async |mut client| answered(client.remove(grpc_status::request(remove, WITHIN))).await)
         }
+        "drain" => drain_worker(matches),
         _ => match matches.subcommand() {
             Some(("set", matches)) => {
                 let set = set_request(matches);
@@ -102,6 +112,14 @@ pub(super) fn command(matches: &ArgMatches) -> Option<Result<(), Failure>> {
             None => Ok(()),
         },
     })
+}
+
+fn drain_worker(matches: &ArgMatches) -> Result<(), Failure> {
+    let worker = text(matches, "worker");
+    let mut client = ClusterClient::new(channel(matches)?);
+    let request = grpc_status::request(api::DrainRequest { worker: worker.clone() }, WITHIN);
+    block_on(answered(client.drain(request)))?;
+    stdout::print(format!("worker {worker} is draining: it exits once its tasks have ended, or after an hour\n"))
 }
 
 type Client = PoolsClient<crate::cli::client::Client>;

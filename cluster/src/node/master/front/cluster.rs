@@ -40,7 +40,8 @@ impl<E: MasterEnv> MasterNode<E> {
     /// # Errors
     /// Fails if this master does not lead.
     pub async fn workers(&self) -> Result<api::WorkersResponse, ApiError> {
-        self.inner.cluster().workers().await
+        let pools = self.inner.pools().pools_of_pods();
+        self.inner.cluster().workers(&pools).await
     }
 
     /// `Cluster.Drain`.

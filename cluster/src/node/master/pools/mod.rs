@@ -128,6 +128,12 @@ impl<E: MasterEnv> Pools<'_, E> {
         self.set_pool(who, request).await
     }
 
+    /// The name of each pod's pool, by the pod's UID. Empty while the pods are unknown.
+    pub(super) fn pools_of_pods(&self) -> BTreeMap<String, String> {
+        let pods = self.pods.and_then(|pods| pods.pods().ok()).unwrap_or_default();
+        pods.into_iter().filter_map(|pod| Some((pod.uid, pod.seat?.pool))).collect()
+    }
+
     /// `Pools.Remove`.
     pub(super) async fn remove_worker(&self, who: &Principal, name: &str) -> Result<api::Pool, ApiError> {
         self.consensus.confirm().await?;
@@ -136,14 +142,8 @@ impl<E: MasterEnv> Pools<'_, E> {
             self.driver.leading().as_ref().map(|leading| leading.master.pod_workers().collect()).unwrap_or_default();
         let worker = pod_workers.iter().find(|worker| worker.name == name).ok_or_else(no_worker)?;
 
-        let pods = self.pods.and_then(|pods| pods.pods().ok()).unwrap_or_default();
-        let mut pools = BTreeMap::new();
-        for pod in &pods {
-            if let Some(seat) = &pod.seat {
-                pools.insert(&*pod.uid, &*seat.pool);
-            }
-        }
-        let pool_of = |uid: &str| pools.get(uid).copied();
+        let pools = self.pools_of_pods();
+        let pool_of = |uid: &str| pools.get(uid).map(String::as_str);
         let without_pool = || {
             refused(Code::State, format!("worker {name} belongs to no pool"), "drain it with `gristmill worker drain`")
         };
@@ -159,8 +159,13 @@ impl<E: MasterEnv> Pools<'_, E> {
             changed_pool = self.set_pool(who, request).await?;
         }
 
-        // The worker finishes its running tasks first.
-        self.driver.handle_input(Input::Pools(News::Retire { incarnation: worker.incarnation }));
+        // Retire the worker at once, so that the pool does not choose another one to reach its new minimum.
+        let incarnation = worker.incarnation;
+        self.driver.handle_input(Input::Pools(News::Retire { incarnation }));
+
+        // The drain outlasts this leader. It is refused only if the worker has already left.
+        let drain = wire::DrainWorker { incarnation, ..Default::default() };
+        self.consensus.propose(who, Command::DrainWorker(drain)).await?;
         Ok(changed_pool)
     }
 
