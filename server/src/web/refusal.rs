@@ -48,7 +48,7 @@ impl Refusal {
         let expects = match parts {
             ["live", ..] => Expects::Events,
             _ if request.method() == Method::PUT => Expects::Json,
-            ["data", "file" | "download"] | ["jobs", _, "result" | "events" | "report"] => Expects::File,
+            ["data", "file" | "output"] | ["jobs", _, "result" | "events" | "report"] => Expects::File,
             _ if is_for_window => Expects::Page,
             _ => Expects::File,
         };

@@ -201,7 +201,7 @@ fn a_cancelled_dataset_keeps_its_attempts_and_rows(mill: &Mill, page: &Browser) 
 }
 
 fn a_failed_dataset_keeps_its_rows(mill: &Mill, page: &Browser) {
-    let (path, _) = watch_orders(mill, page, "broken");
+    watch_orders(mill, page, "broken");
     for failures in 0..ATTEMPTS {
         page.until("the rows of the next attempt", |page| {
             let is_next = failures == 0 || page.text("#bars").contains(&format!("{failures} failed attempt"));
@@ -211,7 +211,7 @@ fn a_failed_dataset_keeps_its_rows(mill: &Mill, page: &Browser) {
     }
     page.shows("#state .badge", "failed");
     assert!(rows_in(page) > 0, "{}", page.text("main"));
-    page.visit(&format!("{path}/tasks"));
+    page.click(".tabs a[href$=tasks]");
     page.shows("#attempts", "map 0\tfailed\tstone");
 }
 
@@ -262,7 +262,7 @@ fn an_ended_login_is_never_saved_as_a_download(mill: &Mill, page: &Browser) {
     page.click("#files a[download]");
 
     // Without TLS, browsers on other machines do not say that a request is a download.
-    for path in ["data/file?name=ann%2Fa.txt", "jobs/1/result", "jobs/1/events", "jobs/1/report"] {
+    for path in ["data/file?name=a", "data/output?below=a", "jobs/1/result", "jobs/1/events", "jobs/1/report"] {
         let (code, head, _) = asked(&mill.master.address, "GET", &format!("/ui/{path}"), "", "");
         assert_eq!(code, 401, "{path}: {head}");
     }

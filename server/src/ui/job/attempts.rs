@@ -123,7 +123,9 @@ fn row(job: &api::JobStatus, trace: &Trace, attempt: &Attempt, now_ms: u64) -> M
                 }
             }
             td.buttons {
-                a href=(log_url(job, &attempt.task_name())) { "Log" }
+                @if job.withheld.is_empty() {
+                    a href=(log_url(job, &attempt.task_name())) { "Log" }
+                }
             }
         }
     }

@@ -37,7 +37,7 @@ pub(super) fn functions(job: &api::JobStatus) -> Markup {
                 p.hint { "A failed call that was not retried still waits for its retry, or its row was skipped." }
             }
             @if [job.maps, job.reduces].iter().flatten().any(|tasks| tasks.failures > 0) {
-                p.hint { "The calls of failed attempts are not counted here." }
+                p.hint { "The calls of attempts that were retried are not counted here." }
             }
         }
     }

@@ -109,12 +109,7 @@ pub(crate) fn title(job: &api::JobStatus) -> String {
 /// The top of all pages of a job: its name, state and buttons, and the tabs. `tab` is the URL suffix of the selected
 /// tab.
 pub(super) fn heading(job: &api::JobStatus, visitor: Option<&Visitor>, tab: &str) -> Markup {
-    // A job with steps has no tasks or segments of its own, so omit the Tasks and Segments tabs.
     let mut tabs = TABS.to_vec();
-    if !job.steps.is_empty() {
-        tabs.retain(|(suffix, _)| !matches!(*suffix, "/tasks" | "/segments"));
-    }
-
     if !job.withheld.is_empty() {
         tabs.retain(|(suffix, _)| *suffix != "/log");
     }
