@@ -57,7 +57,7 @@ impl Visitor {
 
     /// The tabs that the user has a right to.
     pub(crate) fn tabs(&self) -> impl Iterator<Item = &'static Tab> {
-        TABS.iter().filter(|tab| tab.rights.iter().any(|right| self.may(right)))
+        TABS.iter().filter(|tab| (tab.is_allowed)(self))
     }
 }
 
@@ -77,17 +77,17 @@ pub(crate) struct Page {
 pub(crate) struct Tab {
     pub(crate) path: &'static str,
     name: &'static str,
-    /// Any one of these rights allows the page.
-    rights: &'static [&'static str],
+    is_allowed: fn(&Visitor) -> bool,
 }
 
 const TABS: &[Tab] = &[
-    Tab { path: "/ui/", name: "Jobs", rights: &["jobs.read", "jobs.read.any"] },
-    Tab { path: "/ui/submit", name: "Submit", rights: &["jobs.submit"] },
-    Tab { path: "/ui/data", name: "Data", rights: &["data.read", "data.read.any"] },
-    Tab { path: "/ui/workers", name: "Workers", rights: &["cluster.read"] },
-    Tab { path: "/ui/cluster", name: "Cluster", rights: &["cluster.read"] },
-    Tab { path: "/ui/users", name: "Users", rights: &["users.read"] },
+    Tab { path: "/ui/", name: "Jobs", is_allowed: |user| user.may("jobs.read") || user.may("jobs.read.any") },
+    // The form lists the apps that the workers offer.
+    Tab { path: "/ui/submit", name: "Submit", is_allowed: |user| user.may("jobs.submit") && user.may("cluster.read") },
+    Tab { path: "/ui/data", name: "Data", is_allowed: |user| user.may("data.read") || user.may("data.read.any") },
+    Tab { path: "/ui/workers", name: "Workers", is_allowed: |user| user.may("cluster.read") },
+    Tab { path: "/ui/cluster", name: "Cluster", is_allowed: |user| user.may("cluster.read") },
+    Tab { path: "/ui/users", name: "Users", is_allowed: |user| user.may("users.read") },
 ];
 
 impl Page {
@@ -212,23 +212,6 @@ pub(crate) fn duration(ms: u64) -> String {
 
 pub(crate) fn size(bytes: u64) -> String {
     Size(bytes).to_string()
-}
-
-/// A form with a single button.
-pub(crate) fn button(action: &str, label: &str) -> Markup {
-    let question = None;
-    button_form(action, label, question)
-}
-
-/// Like [`button`], but the browser asks `question` before submitting the form.
-pub(crate) fn confirmed_button(action: &str, label: &str, question: &str) -> Markup {
-    button_form(action, label, Some(question))
-}
-
-fn button_form(action: &str, label: &str, question: Option<&str>) -> Markup {
-    html! {
-        form.inline method="post" action=(action) data-confirm=[question] { button { (label) } }
-    }
 }
 
 /// Escapes text for use as one segment of a URL's path or as one value of its query.

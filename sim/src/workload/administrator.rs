@@ -10,7 +10,7 @@ use openraft_rt::AsyncRuntime as _;
 
 use super::access::Revoked;
 use super::expect::{As, Checked, expect_same};
-use super::guests::change_of;
+use super::guests::{change_of, new_user};
 use super::{User, Users, password_of, user_name};
 use crate::causes::Cause;
 use crate::cluster::FIRST_PASSWORD;
@@ -187,12 +187,25 @@ impl Administrator {
         self.me.until_done(Some(Code::NotFound), api::RemoveUserRequest { name: name.into() }).await;
         record(format!("{name} is removed"));
         self.me.expect_audit("Users/Remove", name);
+        let _ = self.try_namesake(name).await;
         self.stay_revoked(name, begun, until).await;
         let is_outcome_known = self.add(name).await;
         self.me.users.ledger().locked_out.remove(name);
         sometimes("a removed user is added again");
         record(format!("{name} is added again"));
         is_outcome_known
+    }
+
+    /// Checks that a new user cannot get the name of a removed one who has submitted a job.
+    async fn try_namesake(&mut self, name: &str) -> Checked {
+        let has_job = self.me.users.ledger().jobs.values().any(|job| job.user == name);
+        if !has_job {
+            return Ok(());
+        }
+
+        let namesake = api::AddUserRequest { prefix: "namesake/".into(), ..new_user(name, ROLE) };
+        let answer = self.me.attempt(&As::Me, namesake).await?;
+        self.me.expect(answer.is_err(), "a new user gets the jobs of a removed one", name)
     }
 
     /// Marks a simulated user as locked out, so that it tries to log in less often. Returns the current time.
@@ -288,6 +301,8 @@ impl Administrator {
             role: ROLE.into(),
             password: password_of(name),
             keep_password: true,
+            // A removed user returns to the same files and jobs.
+            inherit: true,
             quota: if quota == api::Quota::default() { None } else { Some(quota) },
             ..Default::default()
         };

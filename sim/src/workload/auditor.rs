@@ -13,7 +13,7 @@ use gristmill_engine::scratch::Memory;
 use gristmill_proto::v1::{self as api, JobState, job_event::Kind};
 
 use super::expect::{As::Me, Checked, expect_same};
-use super::{User, Users, administrator};
+use super::{AcceptedAccess, Revocation, Revoked, User, Users, administrator};
 use crate::causes::{Cause, NODE_FAULTS};
 use crate::cluster::CLUSTER;
 use crate::marks::sometimes;
@@ -63,8 +63,9 @@ impl Users {
             let latest = backup::find(world, backup::LATEST).await?;
             let loaded = backup::load(world, &latest).await?;
             let applied = loaded.info.applied;
-            let index = backup::start_new_cluster(world, loaded).await?.index;
-            Ok((applied, index))
+            let restored = backup::start_new_cluster(world, loaded).await?;
+            self.check_nothing_is_revived(|session| restored.state.access().session(session).is_some());
+            Ok((applied, restored.index))
         };
         let wrong = match restored.await {
             Ok((applied, index)) if applied < index => return sometimes("a backup is restored"),
@@ -73,6 +74,26 @@ impl Users {
             Err(e) => format!("the latest backup cannot be restored: {e}"),
         };
         self.ledger().contradictions.push((22, wrong));
+    }
+
+    /// Checks that a restored cluster lacks each session whose end was acknowledged while no fault happened.
+    fn check_nothing_is_revived(&self, has_session: impl Fn(u64) -> bool) {
+        let mut ledger = self.ledger();
+        let faults = [Cause::Master, Cause::Silence, Cause::Store];
+        let is_revived = |revocation: &&Revocation| {
+            let has_ended = |access: &&AcceptedAccess| match revocation.revoked {
+                Revoked::Session(session) => access.session == session,
+                Revoked::Sessions => revocation.user.as_ref() == Some(&access.user) && access.since < revocation.begun,
+                _ => false,
+            };
+            let is_disturbed = self.cluster.causes.touch(&faults, revocation.begun, revocation.acknowledged);
+            !is_disturbed && ledger.accesses.iter().filter(has_ended).any(|access| has_session(access.session))
+        };
+
+        if let Some(revocation) = ledger.revocations.iter().find(is_revived) {
+            let wrong = format!("a restore revives a session: {revocation:?}");
+            ledger.contradictions.push((22, wrong));
+        }
     }
 }
 

@@ -20,6 +20,7 @@ use crate::control::accounts::Access;
 use crate::control::ids::{Digest, job_of_name};
 use crate::control::job::{Job, JobState};
 use crate::control::jobs::Jobs;
+use crate::control::limits::SIGNING_KEYS;
 use crate::control::rights::SYSTEM;
 use crate::control::state::State;
 
@@ -89,7 +90,7 @@ impl State {
 
     /// Replaces the accounts of a backup by those of `copy`, if that is newer. Without a copy, nothing shows what was
     /// revoked after the backup, so all sessions, tokens and signing keys end. If no key is left that can sign,
-    /// `spare_key` replaces them all. Call this before [`State::start_new_cluster`].
+    /// `spare_key` signs from now on. Call this before [`State::start_new_cluster`].
     pub fn restore_accounts(&mut self, copy: Option<Self>, spare_key: Option<wire::SigningKeyRecord>) {
         match copy {
             Some(copy) if copy.applied > self.applied => {
@@ -105,10 +106,12 @@ impl State {
             return;
         }
 
-        self.access.keys.clear();
         let cx = self.restore_context(self.applied);
-        // If this fails, the leader creates a key.
-        let _ = self.access.rotate_keys(&cx, wire::RotateKeys { key: spare_key, at_once: true });
+        let has_no_room = self.access.keys.len() >= SIGNING_KEYS;
+        if self.access.rotate_keys(&cx, wire::RotateKeys { key: spare_key, at_once: has_no_room }).is_err() {
+            // The leader creates a key if there is none.
+            self.access.keys.clear();
+        }
     }
 
     fn restore_context(&self, index: u64) -> ApplyContext {

@@ -1,6 +1,7 @@
 //! Commands about users, sessions, roles and keys: their effects, the errors that they return, and their entries in the
 //! audit log.
 
+mod restored;
 mod rights;
 
 use gristmill_cluster::control::rights::{BUILT_IN, Right};

@@ -11,8 +11,9 @@ use crate::cluster::Machine;
 use crate::runtime::{is_alive, tasks_of};
 use crate::timeline::Timeline;
 
-/// Number of background tasks that a master always has. They maintain the feature level, the accounts and the pools.
-const LASTING_TASKS: usize = 3;
+/// Number of background tasks that a master always has. They maintain the feature level, the accounts, their copy in
+/// the store, and the pools.
+const LASTING_TASKS: usize = 4;
 
 pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline, quiet: &quiet::Watch) -> Vec<Violation> {
     let ledger = run.users.ledger();
@@ -120,7 +121,7 @@ fn files(run: &FinishedRun<'_>) -> Vec<String> {
 
 /// Whether an object below the cluster's root is useless once its job has ended.
 fn is_temporary(name: &str) -> bool {
-    !name.split('/').any(|part| ["history", "logs", "audit", "backups", "restored", "apps"].contains(&part))
+    !name.split('/').any(|part| ["history", "logs", "audit", "backups", "accounts", "restored", "apps"].contains(&part))
 }
 
 #[cfg(test)]
