@@ -137,7 +137,7 @@ impl Folder {
     /// Creates a hidden file with these bytes, and locks it.
     fn hidden(&self, bytes: &[u8]) -> io::Result<tempfile::NamedTempFile> {
         let folder = self.hidden_folder()?;
-        let mode = Audience::of_path(&self.root).file_mode();
+        let mode = object_mode(Audience::of_path(&self.root));
         let mut file = file_system::create_locked(&folder, ".tmp".as_ref(), "", mode)?;
         file.write_all(bytes)?;
         if self.sync {
@@ -161,7 +161,7 @@ impl Folder {
             return Err(ErrorKind::CrossesDevices.into());
         }
 
-        file.set_permissions(fs::Permissions::from_mode(audience.file_mode()))?;
+        file.set_permissions(fs::Permissions::from_mode(object_mode(audience)))?;
         if self.sync {
             file.sync_all()?;
         }
@@ -271,6 +271,14 @@ impl Folder {
 const OPEN_FOLDER: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
 /// Flags to open an entry of any type without following a link or blocking.
 const OPEN_ENTRY: OFlags = OFlags::RDONLY.union(OFlags::NOFOLLOW).union(OFlags::NONBLOCK).union(OFlags::CLOEXEC);
+
+/// Mode of a new object. A group that runs nodes may also write it, because Linux lets nobody else hard-link the file of
+/// another account (`protected_hardlinks` in proc(5)).
+fn object_mode(audience: Audience) -> u32 {
+    const READ_AND_WRITE: u32 = 0o666;
+    let for_writers = audience.writers().folder_mode() & READ_AND_WRITE;
+    audience.file_mode() | for_writers
+}
 
 /// Makes changes to the entries of a folder survive a loss of power.
 fn sync_folder(folder: &OwnedFd) -> io::Result<()> {

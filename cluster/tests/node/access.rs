@@ -291,7 +291,7 @@ fn users_cannot_access_jobs_of_other_users_and_followers_record_audit_events() {
         let other = cluster.masters.iter().position(|master| !master.log().has_quorum()).unwrap();
         cluster.masters[other].audit_action(&ann, "Data/Put", "ann/in/2");
         until(async || {
-            let events = leader(&cluster).await.audit(0).await.unwrap_or_default();
+            let events = leader(&cluster).await.audit(&admin, 0).await.unwrap_or_default();
             events.iter().any(|event| event.action == "Data/Put" && event.target == "ann/in/2" && event.user == "ann")
         })
         .await;
