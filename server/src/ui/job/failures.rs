@@ -56,7 +56,7 @@ fn ending(view: &View<'_>, error: &api::JobError, fatal: Option<(Cause<'_>, &Att
     let has_failed = view.job.state() != api::JobState::Cancelled;
     // The advice for a failed task has the command that reruns it, which the page shows below the attempts.
     let next_step = match (&fatal, error.reason()) {
-        (Some(_), Reason::TaskFailed) => "Correct the cause, and retry the job.".into(),
+        (Some(_), Reason::TaskFailed) if view.job.withheld.is_empty() => "Correct the cause, and retry the job.".into(),
         _ => advice::next_step(&error.next_step),
     };
 
@@ -74,6 +74,10 @@ fn ending(view: &View<'_>, error: &api::JobError, fatal: Option<(Cause<'_>, &Att
                 p { (next_step) }
             }
             @if let Some((cause, last)) = &fatal {
+                // The job's error then lacks the attempt's message, which names the kind of the failure.
+                @if !view.job.withheld.is_empty() {
+                    (message(&last.detail))
+                }
                 (attempts(view, cause, last))
             }
             @if let Some(exception) = view.exception {
