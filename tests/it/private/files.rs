@@ -261,14 +261,6 @@ fn a_copy_of_hadoop_keeps_the_mode_of_the_file_that_it_replaces() {
 }
 
 #[test]
-fn the_password_in_an_endpoint_is_not_logged() {
-    let f = folder();
-    let mut serve = f.gristmill("serve --no-login --data data --listen 127.0.0.1:0 --store s3://bucket/prefix");
-    let failed = ended(serve.env("AWS_ENDPOINT_URL", "http://ann:millstone@127.0.0.1:9").output().unwrap());
-    assert!(failed.err.contains("http://127.0.0.1:9/bucket") && !failed.err.contains("millstone"), "{failed:?}");
-}
-
-#[test]
 fn every_route_of_a_local_page_needs_its_token() {
     let f = folder();
     rustix::fs::mknodat(rustix::fs::CWD, f.path().join("pipe"), rustix::fs::FileType::Fifo, 0o600.into(), 0).unwrap();

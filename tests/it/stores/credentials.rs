@@ -65,3 +65,11 @@ fn credentials_are_found_where_the_aws_command_line_finds_them() {
         assert!(done.code == Some(code) && done.err.contains(said), "{variables:?}: {done:?}");
     }
 }
+
+#[test]
+fn the_password_in_an_endpoint_is_not_logged() {
+    let f = Folder::new();
+    let mut serve = f.gristmill("serve --no-login --data data --listen 127.0.0.1:0 --store s3://bucket/prefix");
+    let failed = ended(serve.env("AWS_ENDPOINT_URL", "http://ann:millstone@127.0.0.1:9").output().unwrap());
+    assert!(failed.err.contains("http://127.0.0.1:9/bucket") && !failed.err.contains("millstone"), "{failed:?}");
+}
