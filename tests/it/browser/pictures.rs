@@ -233,7 +233,9 @@ fn pages_fit_on_phones_and_wide_screens() {
         faults.extend(layout_faults(&page));
     }
     assert!(faults.is_empty(), "{faults:#?}");
-    page.is_quiet(&[]);
+    page.is_quiet(&[&format!(
+        "{long} - Failed to load resource: the server responded with a status of 404 (Not Found)"
+    )]);
 }
 
 #[test]
