@@ -121,7 +121,7 @@ fn forged_requests_from_other_origins_change_nothing() {
 
     let page = |path: &str| asked(at, "GET", path, &session, "").2;
     until("the job to run", || page(&format!("/ui/jobs/{job}")).contains("1 running"));
-    let all = || ["/ui/users", "/ui/workers", "/ui/data?below=in%2F"].map(|path| without_form_keys(&page(path)));
+    let all = || ["/ui/users", "/ui/data?below=in%2F"].map(|path| without_form_keys(&page(path)));
     let before = all();
     for (verb, path, body) in CHANGES {
         for from in ELSEWHERE {
@@ -133,6 +133,8 @@ fn forged_requests_from_other_origins_change_nothing() {
         }
     }
     assert_eq!(all(), before);
+    // The page of the workers also shows their load, which changes.
+    assert!(page("/ui/workers").contains("badge ready"), "a forged request drains no worker");
     let after = page(&format!("/ui/jobs/{job}"));
     assert!(after.contains("1 running") && after.contains("badge mapping"), "{after}");
     assert_eq!(page("/ui/").matches("href=\"/ui/jobs/").count(), 1, "a forged request submits no job");
