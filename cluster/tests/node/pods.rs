@@ -1,7 +1,8 @@
 //! Information about pods in a job's status and logs: errors of pools, and the last output of a crashed pod.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
@@ -15,10 +16,15 @@ use super::world::{Cluster, Rt, Setup, ann, run, until};
 /// The name of the only worker, and the name and UID of its pod.
 const WORKER: &str = "w";
 
-/// A fake `Pods` with one pod, in a pool whose file has become invalid.
+/// A fake `Pods` with one pod, in a pool whose file has become invalid. When it crashes, two pods without a worker
+/// crash too: one of this leader, and one of an earlier leader.
 #[derive(Default)]
 struct OnePod {
     has_crashed: AtomicBool,
+    /// The leader's term.
+    term: AtomicU64,
+    /// The text of the event about each pod, by the pod's name.
+    events: Mutex<BTreeMap<String, String>>,
 }
 
 fn reason(word: &str, text: &str) -> Reason {
@@ -51,15 +57,35 @@ impl Pods for OnePod {
         let reason = self.has_crashed.load(SeqCst).then(|| reason("OOMKilled", "exit code 137"));
         let phase = if reason.is_some() { Phase::Ended } else { Phase::Running };
         let seat = Some(Seat { pool: "pool".into(), generation: 1, index: 0 });
-        let (name, uid) = (WORKER.into(), WORKER.into());
-        Ok(vec![Pod { name, uid, seat, term: 1, created_ms: 0, phase, leaving: false, reason }])
+        let term = self.term.load(SeqCst);
+        let pod = |name: &str, seat: Option<Seat>, term: u64| Pod {
+            name: name.into(),
+            uid: name.into(),
+            seat,
+            term,
+            created_ms: 0,
+            phase,
+            leaving: false,
+            reason: reason.clone(),
+        };
+
+        let mut pods = vec![pod(WORKER, seat, term)];
+        if phase == Phase::Ended {
+            pods.push(pod("unused", None, term));
+            pods.push(pod("inherited", None, term - 1));
+        }
+        Ok(pods)
     }
 
     fn changed(&self) -> BoxFuture<'_, ()> {
         Rt::sleep(Duration::from_millis(20)).boxed()
     }
 
-    fn lead(&self, _: u64, _: Option<u64>) {}
+    fn lead(&self, _: u64, term: Option<u64>) {
+        if let Some(term) = term {
+            self.term.store(term, SeqCst);
+        }
+    }
 
     fn make<'s>(&'s self, _: &'s Seat, _: u64) -> BoxFuture<'s, Result<(), Refusal>> {
         async { Ok(()) }.boxed()
@@ -73,7 +99,10 @@ impl Pods for OnePod {
         async { "loading the model\n".into() }.boxed()
     }
 
-    fn publish_event<'s>(&'s self, _: &'s Event) -> BoxFuture<'s, ()> {
+    fn publish_event<'s>(&'s self, event: &'s Event) -> BoxFuture<'s, ()> {
+        if let Some((name, _)) = &event.pod {
+            self.events.lock().unwrap().insert(name.clone(), event.text.clone());
+        }
         async {}.boxed()
     }
 }
@@ -102,5 +131,12 @@ fn a_job_shows_the_error_of_its_pool_and_logs_the_last_output_of_its_pod() {
         gate.holds_maps.store(false, SeqCst);
         assert!(lines.iter().all(|line| line.task == "pod w" && line.time_ms >= status.submitted_ms), "{lines:?}");
         assert!(lines[0].line.contains("OOMKilled") && lines[1].line == "loading the model", "{lines:?}");
+
+        // An event quotes the output only if no job can have printed it.
+        until(async || pods.events.lock().unwrap().len() == 3).await;
+        let events = pods.events.lock().unwrap().clone();
+        assert_eq!(events["unused"], "OOMKilled: exit code 137; its last log line: loading the model");
+        assert_eq!(events["inherited"], "OOMKilled: exit code 137");
+        assert_eq!(events[WORKER], "OOMKilled: exit code 137");
     });
 }

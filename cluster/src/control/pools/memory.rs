@@ -121,6 +121,11 @@ impl Memory {
         }
     }
 
+    /// Whether this leader has seen a worker in the pod with this UID.
+    pub(crate) fn has_seen_worker(&self, uid: &str) -> bool {
+        self.worker_seen.contains_key(uid)
+    }
+
     /// Adds new pods and workers to the memory, and removes those that no longer exist.
     pub(super) fn update(&mut self, pods: &[Pod], workers: &[PodWorker], now: Duration) {
         let existing: BTreeSet<&str> = pods.iter().map(|pod| pod.uid.as_str()).collect();

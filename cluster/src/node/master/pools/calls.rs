@@ -60,6 +60,8 @@ pub(super) struct Calls<'c, E: MasterEnv> {
     pub(super) pods: &'c dyn Pods,
     pub(super) term: u64,
     pub(super) lost: &'c Lost,
+    /// UIDs of the pods that had never had a worker when the round began.
+    pub(super) unused: &'c BTreeSet<&'c str>,
 }
 
 impl<E: MasterEnv> Calls<'_, E> {
@@ -110,15 +112,13 @@ impl<E: MasterEnv> Calls<'_, E> {
     /// somebody else deletes the pod first.
     async fn handle_failed_pod(&self, name: &str, uid: &str, why: String) -> Option<String> {
         let output = self.pods.last_output(name, uid, knob!(MAX_OUTPUT_BYTES, 8, 64)).await;
-        let line = match self.lost.get(uid) {
-            // An app that ran there may have printed records, so the output goes only to the logs of its jobs.
-            Some((jobs, why)) => {
-                self.store_output(jobs, name, uid, why, &output).await;
-                None
-            }
-            None => output.lines().rfind(|line| !line.trim().is_empty()),
-        };
+        if let Some((jobs, why)) = self.lost.get(uid) {
+            self.store_output(jobs, name, uid, why, &output).await;
+        }
 
+        // An app that ran there may have printed records, which only the logs of its jobs may show.
+        let is_failed_start = self.unused.contains(uid) && !self.has_worker(uid);
+        let line = if is_failed_start { output.lines().rfind(|line| !line.trim().is_empty()) } else { None };
         let line = line.map(|line| truncate(line.into(), knob!(MAX_LINE_BYTES, 4, 16)));
         let text = match &line {
             Some(line) => format!("{why}; its last log line: {line}"),

@@ -242,6 +242,10 @@ impl<E: MasterEnv> Round<'_, E> {
         round_state.leaving.retain(|incarnation, _| observed.state.worker(*incarnation).is_some());
         round_state.lost.retain(|uid, _| observed.pod(uid).is_some());
 
+        // The pod of an earlier leader may have had a worker that this leader has never seen.
+        let is_unused = |pod: &&Pod| pod.term == round_state.term && !round_state.memory.has_seen_worker(&pod.uid);
+        let unused = observed.pods.iter().filter(is_unused).map(|pod| pod.uid.as_str()).collect();
+
         let calls = Calls {
             env: self.env,
             log: self.log,
@@ -250,6 +254,7 @@ impl<E: MasterEnv> Round<'_, E> {
             pods: self.pods,
             term: round_state.term,
             lost: &round_state.lost,
+            unused: &unused,
         };
         let pending = stream::iter(makes.into_iter().chain(deletes)).map(|action| calls.call(action));
         pending.buffer_unordered(knob!(MAX_CALLS, 1, 2)).collect().await
