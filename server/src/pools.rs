@@ -352,6 +352,31 @@ mod tests {
     use super::*;
 
     #[test]
+    fn kubernetes_sees_progress_and_the_kind_of_a_failure_but_no_record() {
+        let reason = api::job_error::Reason::TaskFailed.into();
+        let error = api::JobError { reason, message: "KeyError: secret".into(), next_step: "remove secret".into() };
+        let maps = Some(api::TaskCounts { total: 4, done: 3, failures: 1, ..Default::default() });
+        let waits = "pool cpu: a pod waits: Unschedulable";
+        let notices = vec![waits.into(), "retrying: cannot list t/key=secret/".into()];
+        let job = api::JobStatus { id: "j-1".into(), error: Some(error), maps, notices, ..Default::default() };
+
+        let shown = for_kubernetes(job);
+        let next_step = "see `gristmill job show j-1`".into();
+        assert_eq!(shown.error, Some(api::JobError { reason, message: "a task failed".into(), next_step }));
+        assert_eq!(shown.notices, [waits, "retrying: (withheld)"]);
+        assert_eq!(shown.maps, maps);
+    }
+
+    #[test]
+    fn the_operator_sees_why_a_job_was_cancelled() {
+        let reason = api::job_error::Reason::Cancelled.into();
+        let message = "cancelled by kubernetes: its MapReduceJob was suspended".into();
+        let error = Some(api::JobError { reason, message, next_step: String::new() });
+        let job = api::JobStatus { error: error.clone(), ..Default::default() };
+        assert_eq!(for_kubernetes(job).error, error);
+    }
+
+    #[test]
     fn only_temporary_refusals_are_retried() {
         let of = |code: Kind| {
             let no = ApiError::Refused { code, message: "what".into(), next_step: "do".into() };
