@@ -1,9 +1,11 @@
 //! No route or page shows a user's data to a role that lacks the right to it.
 //!
 //! Ann runs jobs whose records, variables and keys contain a mark. Everybody then asks every route of the OpenAPI
-//! document, and every page that a link leads to.
+//! document, every page that a link leads to, and the streams that update these pages.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpStream;
 
 use gristmill::cluster::proto::v1 as api;
 use gristmill::engine::control::rights::{Principal, Right, Rights, outline, visible};
@@ -14,7 +16,7 @@ use crate::browser::guarded::{FORM, asked, cookie};
 use crate::cluster::access::{PASSWORD, ask, bearing, user};
 use crate::cluster::api::http;
 use crate::cluster::nodes::{Node, logged_in, users};
-use crate::program::{Ended, Folder, ended, program, until};
+use crate::program::{Ended, Folder, PATIENCE, ended, program, until};
 use crate::tools;
 
 const MARK: &str = "zqmark";
@@ -184,6 +186,30 @@ impl Site {
         text
     }
 
+    /// The events of a page's stream, up to its first content or its refusal. The stream itself never ends.
+    fn first_events(&self, person: &Person, path: &str) -> String {
+        let at = &self.node.address;
+        let mut stream = TcpStream::connect(at).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        // HTTP/1.0, so that the body is not sent in chunks.
+        write!(stream, "GET {path} HTTP/1.0\r\nHost: {at}\r\n{}\r\n", person.cookie).unwrap();
+
+        let mut events = String::new();
+        let mut previous = String::new();
+        for line in BufReader::new(stream).lines() {
+            let line = line.unwrap();
+            events.push_str(&line);
+            events.push('\n');
+
+            let is_refused = previous == "event: trouble" && !line.contains("slow to answer");
+            if is_refused || line == "event: current" {
+                return events;
+            }
+            previous = line;
+        }
+        panic!("{path} has ended for {}: {events}", person.name)
+    }
+
     fn status(&self, person: &Person, job: &str) -> Value {
         serde_json::from_str(&self.get(person, &format!("/v1/jobs/{job}"))).unwrap()
     }
@@ -216,9 +242,22 @@ impl Site {
         routes
     }
 
-    /// The pages at these paths and all that their links lead to, by path.
+    /// The answers to these routes, by verb and path.
+    fn ask_all(&self, person: &Person, routes: &BTreeSet<(String, String)>) -> BTreeMap<String, String> {
+        let mut answers = BTreeMap::new();
+        for (verb, path) in routes {
+            let (code, text) = self.request(person, verb, path);
+            if path.ends_with("/retry") {
+                assert_ne!(code, 200, "{} retries {path}: {text}", person.name);
+            }
+            answers.insert(format!("{verb} {path}"), text);
+        }
+        answers
+    }
+
+    /// The pages at these paths, their streams, and all that their links lead to, by path.
     fn crawl(&self, person: &Person, mut paths: Vec<String>) -> BTreeMap<String, String> {
-        let link = Regex::new(r##"href="(/ui/[^"#]*)"##).unwrap();
+        let link = Regex::new(r##"(?:href|data-live)="(/ui/[^"#]*)"##).unwrap();
         let mut pages = BTreeMap::new();
         while let Some(path) = paths.pop() {
             // A page may repeat its own address. Another order of a table, or the log of one task, adds no text.
@@ -227,7 +266,8 @@ impl Site {
                 continue;
             }
 
-            let (_, html) = self.request(person, "GET", &path);
+            let is_stream = path.starts_with("/ui/live/");
+            let html = if is_stream { self.first_events(person, &path) } else { self.request(person, "GET", &path).1 };
             paths.extend(link.captures_iter(&html).map(|found| found[1].replace("&amp;", "&")));
             pages.insert(path, html);
         }
@@ -235,9 +275,13 @@ impl Site {
     }
 }
 
+fn is_marked(text: &str) -> bool {
+    text.contains(MARK) || text.contains(MARK_IN_BASE64)
+}
+
 #[track_caller]
 fn assert_unmarked(text: &str, place: &str) {
-    assert!(!text.contains(MARK) && !text.contains(MARK_IN_BASE64), "{place} has the mark: {text}");
+    assert!(!is_marked(text), "{place} has the mark: {text}");
 }
 
 /// Submits a job of each kind, and waits until all have ended.
@@ -327,6 +371,31 @@ fn check_rightful_views(site: &Site, people: [&Person; 2], jobs: &[Job]) {
         }
         assert!(site.get(person, "/v1/pushed").contains(VARIABLE));
         assert!(site.get(person, &format!("/ui/?search={MARK}")).contains(&jobs[0].id));
+        assert!(site.first_events(person, &format!("/ui/live/?search={MARK}")).contains(&jobs[0].id));
+    }
+}
+
+/// The search would find a leak: among the answers to those who have the right, it finds the mark in each kind of place.
+fn check_search(answers: &BTreeMap<String, String>, job: &str) {
+    let places = [
+        "/ui/",
+        "/ui/jobs/JOB",
+        "/ui/jobs/JOB/log",
+        "/ui/jobs/JOB/events",
+        "/ui/jobs/JOB/report",
+        "/ui/live/",
+        "/ui/live/jobs/JOB",
+        "/ui/live/jobs/JOB/log",
+        "GET /v1/jobs",
+        "GET /v1/jobs/JOB",
+        "GET /v1/jobs/JOB/events",
+        "GET /v1/jobs/JOB/logs",
+        "GET /v1/jobs/JOB/watch",
+        "GET /v1/pushed",
+    ];
+    for place in places {
+        let answer = answers.get(&place.replace("JOB", job));
+        assert!(answer.is_some_and(|text| is_marked(text)), "{place} lacks the mark: {answer:?}");
     }
 }
 
@@ -348,6 +417,10 @@ fn check_outline(site: &Site, operator: &Person, job: &str) {
         assert!(page.contains(text), "{text}: {page}");
     }
     assert!(!page.contains("/retry") && !page.contains("/log\""), "{page}");
+    let tasks = site.get(operator, &format!("/ui/jobs/{job}/tasks"));
+    assert!(tasks.contains("stone") && !tasks.contains("/log?"), "{tasks}");
+    let stream = site.first_events(operator, &format!("/ui/live/jobs/{job}"));
+    assert!(stream.contains("code or input is at fault"), "{stream}");
 
     for command in ["job show JOB", "job show JOB -o json", "job watch JOB", "job logs JOB", "debug-task JOB map 0"] {
         let done = site.run(operator, &command.replace("JOB", job));
@@ -389,20 +462,21 @@ fn marked_records_variables_and_keys_reach_only_those_with_the_right_to_the_data
     ids.extend(passes.map(String::from));
     let routes = site.routes(&ann, &ids);
 
-    for person in [&operator, &auditor, &almighty, &neighbour, &newcomer] {
-        for (path, html) in site.crawl(person, pages.keys().cloned().collect()) {
-            assert_unmarked(&html, &format!("{path} for {}", person.name));
-        }
+    let mut reading_routes = site.routes(&ann, std::slice::from_ref(&jobs[1].id));
+    reading_routes.retain(|(verb, _)| verb == "GET");
+    let mut rightful_answers = site.ask_all(&reader, &reading_routes);
+    rightful_answers.extend(pages.clone());
+    check_search(&rightful_answers, &jobs[1].id);
 
-        let (_, found) = site.request(person, "GET", &format!("/ui/?search={MARK}"));
+    for person in [&operator, &auditor, &almighty, &neighbour, &newcomer] {
+        let (_, mut found) = site.request(person, "GET", &format!("/ui/?search={MARK}"));
+        found.push_str(&site.first_events(person, &format!("/ui/live/?search={MARK}")));
         assert!(!found.contains("/ui/jobs/"), "{} finds jobs by the mark: {found}", person.name);
 
-        for (verb, path) in &routes {
-            let (code, text) = site.request(person, verb, path);
-            assert_unmarked(&text, &format!("{verb} {path} for {}", person.name));
-            if path.ends_with("/retry") {
-                assert_ne!(code, 200, "{} retries {path}: {text}", person.name);
-            }
+        let mut answers = site.crawl(person, pages.keys().cloned().collect());
+        answers.extend(site.ask_all(person, &routes));
+        for (place, text) in answers {
+            assert_unmarked(&text, &format!("{place} for {}", person.name));
         }
     }
 
