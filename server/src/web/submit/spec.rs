@@ -7,11 +7,12 @@ use std::str::FromStr;
 
 use gristmill_cluster::control::limits;
 use gristmill_cluster::node;
+use gristmill_cluster::node::parts::{self, Overridden, TRIAL_BYTES, trial_plan};
 use gristmill_engine::app::Format;
 use gristmill_engine::codec::charset::Encoding;
 use gristmill_engine::job::{Job, Options};
+use gristmill_engine::task::Object;
 use gristmill_engine::task::plan::{MAX_TASKS, TASK_BYTES};
-use gristmill_engine::task::{Object, TaskPlan};
 use gristmill_proto::v1 as api;
 
 use super::app::Chosen;
@@ -20,9 +21,6 @@ use super::flags::{Flags, TASK_SIZE};
 use super::maps;
 use super::mistake::Mistake;
 use crate::ui::submit::{Field, Form};
-
-/// Length of the made-up input whose plans show which settings an app follows. It fills many tasks of the default size.
-const TRIAL_BYTES: u64 = 4_000_000_000;
 
 /// The typed and the uploaded inputs. Each is named once, because a job reads an input as often as it is named.
 pub(super) fn inputs(form: &Form) -> Result<Vec<String>, Mistake> {
@@ -106,25 +104,18 @@ fn parse_value<T: FromStr<Err: Display>>(field: Field, text: &str) -> Result<Opt
     text.parse().map(Some).map_err(|e: T::Err| Mistake::Value { field, problem: e.to_string() })
 }
 
-/// The job's plan for a made-up input. `None` for a job with steps, or with settings that it does not accept.
-fn trial_plan(job: &dyn Job, reducers: Option<u32>, task_bytes: u64) -> Option<TaskPlan> {
-    let options = Options { reducers, ..Options::default() };
-    job.tasks()?.divide(&[Object::new("trial", TRIAL_BYTES)], &options, task_bytes).ok()
-}
-
 /// Refuses a number of parts, or a reducer, that the app or its flags override.
 fn check_reducers(form: &Form, job: &dyn Job, wanted: Option<u32>) -> Result<(), Mistake> {
-    let plan = trial_plan(job, wanted, TASK_BYTES).or_else(|| trial_plan(job, None, TASK_BYTES));
-    let Some(TaskPlan { parts, .. }) = plan else { return Ok(()) };
-
     let app = form.app.clone();
     let names_reducer = !matches!(form.reducer.trim(), "" | "NONE");
-    match wanted {
-        _ if parts == 0 && names_reducer => Err(Mistake::NoReducers { field: Field::Reducer, app }),
-        Some(_) if parts == 0 => Err(Mistake::NoReducers { field: Field::Parts, app }),
-        Some(wanted) if wanted != parts => Err(Mistake::FixedParts { app, wanted, fixed: parts }),
-        _ => Ok(()),
+    if names_reducer && trial_plan(job, None, TASK_BYTES).is_some_and(|plan| plan.parts == 0) {
+        return Err(Mistake::NoReducers { field: Field::Reducer, app });
     }
+
+    parts::check(job, wanted).map_err(|overridden| match overridden {
+        Overridden::NoReducers => Mistake::NoReducers { field: Field::Parts, app },
+        Overridden::Fixed { wanted, fixed } => Mistake::FixedParts { app, wanted, fixed },
+    })
 }
 
 fn compression(form: &Form, job: &dyn Job) -> Result<api::Compression, Mistake> {

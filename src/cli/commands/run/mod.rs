@@ -77,6 +77,8 @@ impl UnlistedJob {
         flags.check(request.keep.is_some())?;
         crate::cli::across_rows::check_app(&flags.table, entry.name())?;
         let job = entry.job(matches, Files::Here)?;
+        #[cfg(feature = "cluster")]
+        gristmill_cluster::node::parts::check(&*job, flags.reducers).map_err(|e| Failure::Usage(e.to_string()))?;
         Ok(Self {
             app: entry.name().into(),
             flags,

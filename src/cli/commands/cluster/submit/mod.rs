@@ -285,6 +285,7 @@ fn spec(
     run_flags::check(matches)?;
     flags.table.check(flags.overwrite)?;
     let job = entry.job(matches, if pushed.is_some() { Files::Elsewhere } else { Files::Here })?;
+    node::parts::check(&*job, flags.reducers).map_err(|e| Failure::Usage(e.to_string()))?;
     for note in &job.notes() {
         reporting.note(note);
     }
