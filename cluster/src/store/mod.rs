@@ -15,6 +15,7 @@ mod levels;
 mod memory;
 mod name;
 mod pattern;
+mod selection;
 mod table_logs;
 
 use std::future::Future;
@@ -30,6 +31,7 @@ pub use levels::{FOLDER_MARKER, Level, Tally, is_folder_marker};
 pub use memory::Memory;
 pub use name::Name;
 pub use pattern::Pattern;
+pub use selection::Selection;
 
 use gristmill_engine::scratch::Mapping;
 

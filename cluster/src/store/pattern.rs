@@ -7,7 +7,7 @@ use gristmill_engine::input::Hidden;
 use super::{Error, Kind, Name};
 
 /// Characters that make a pattern a glob.
-const SPECIAL: [char; 4] = ['*', '?', '[', '{'];
+pub(super) const SPECIAL: [char; 4] = ['*', '?', '[', '{'];
 
 /// A pattern of object names. If it contains one of the characters `*?[{`, it is a glob, in which `**` matches slashes
 /// but `*` and `?` do not. Otherwise it is the name of an object or a folder, with or without a slash at its end. An

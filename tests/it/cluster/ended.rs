@@ -92,6 +92,19 @@ fn debug_task_divides_by_lines_and_prints_parts_by_key() {
     let job = submit(&folder, &node, "python keys.py in/a -o keys --split-by-key --reducers 1", 0);
     let again = ask(&folder, &node, &format!("debug-task {job} reduce 0"));
     assert!(again.out.lines().count() == 3 && again.err.contains("succeeds here: 3 records"), "{again:?}");
+
+    // A text is a glob only if nothing has that name.
+    for name in ["odd/d[a]/x", "odd/da/x", "odd/f[", "odd/g[a]", "odd/ga"] {
+        folder.file(&format!("store/{name}"), format!("{name}\n"));
+    }
+    folder.file("lines.py", "def map(key, line): yield None, line\n");
+    let cases =
+        [("odd/d[a]", "odd/d[a]/x"), ("odd/f[", "odd/f["), ("odd/g[a]", "odd/g[a]"), ("odd/d[a-c]", "odd/da/x")];
+    for (input, file) in cases {
+        let job = submit(&folder, &node, &format!("python lines.py {input} -o copy --overwrite --map-only"), 0);
+        let again = ask(&folder, &node, &format!("debug-task {job} map 0"));
+        assert_eq!(again.out, format!("{file}\n"), "{input}: {again:?}");
+    }
 }
 
 #[cfg(feature = "wasm")]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use gristmill_cluster::control::limits::MAP_TASK_BYTES;
-use gristmill_cluster::store::{Name, Pattern};
+use gristmill_cluster::store::Selection;
 use gristmill_engine::job::{Job, Options};
 use gristmill_engine::task::{Object, plan};
 use gristmill_proto::v1 as api;
@@ -21,55 +21,31 @@ pub(super) async fn list(visit: &Visit, inputs: &[String]) -> Result<Vec<Object>
     let mut lengths = BTreeMap::new();
     let mut listed = 0;
     for input in inputs {
-        let selection = Selection::new(input);
-        let mut page_token = String::new();
-        loop {
-            let pattern = selection.listed.to_string();
-            let request = api::ListDataRequest { pattern, page_size: PAGE_SIZE, page_token, ..Default::default() };
-            let page = visit.data().list(visit.call.request(request)).await?.into_inner();
-            listed += page.files.len();
-            if listed > MAX_LISTED {
-                return Err(Mistake::TooManyFiles.into());
-            }
-
-            let selected = page.files.into_iter().filter(|file| selection.selects(&file.name));
-            lengths.extend(selected.map(|file| (file.name, file.bytes)));
-            page_token = page.next_page_token;
-            if page_token.is_empty() {
-                break;
-            }
-        }
+        let selection = Selection(input);
+        let objects = list_objects(visit, selection.listed_name(), MAX_LISTED - listed).await?;
+        listed += objects.len();
+        lengths.extend(selection.select(objects).into_iter().map(|object| (object.name, object.len)));
     }
     Ok(lengths.into_iter().map(|(name, len)| Object::new(name, len)).collect())
 }
 
-/// What an input selects. That is more than `Data.List` matches: also the files in a folder that a glob matches.
-struct Selection<'i> {
-    input: &'i str,
-    /// A name without wildcards, at or below which all selected files are.
-    listed: &'i str,
-    pattern: Option<Pattern>,
-}
+/// The files at or below a name. Fails if there are more than `max_files`.
+async fn list_objects(visit: &Visit, name: &str, max_files: usize) -> Result<Vec<Object>, Status> {
+    let mut objects = Vec::new();
+    let mut page_token = String::new();
+    loop {
+        let request =
+            api::ListDataRequest { pattern: name.into(), page_size: PAGE_SIZE, page_token, ..Default::default() };
+        let page = visit.data().list(visit.call.request(request)).await?.into_inner();
+        objects.extend(page.files.into_iter().map(|file| Object::new(file.name, file.bytes)));
+        if objects.len() > max_files {
+            return Err(Mistake::TooManyFiles.into());
+        }
 
-impl<'i> Selection<'i> {
-    fn new(input: &'i str) -> Self {
-        let listed = match input.find(['*', '?', '[', '{']) {
-            Some(wildcard) => input[..wildcard].rfind('/').map_or("", |slash| &input[..=slash]),
-            None => input,
-        };
-        Self { input, listed, pattern: Pattern::new(input).ok() }
-    }
-
-    fn selects(&self, file: &str) -> bool {
-        let has_wildcards = self.listed != self.input;
-        // A name may contain wildcards as ordinary characters.
-        let is_literal = match file.strip_prefix(self.input.trim_end_matches('/')) {
-            Some(rest) => rest.is_empty() || (has_wildcards && rest.starts_with('/')),
-            None => false,
-        };
-
-        let matches = |pattern: &Pattern| Name::new(file).is_ok_and(|name| pattern.names_input(&name));
-        is_literal || self.pattern.as_ref().is_some_and(matches)
+        page_token = page.next_page_token;
+        if page_token.is_empty() {
+            return Ok(objects);
+        }
     }
 }
 

@@ -17,7 +17,7 @@ use gristmill_cluster::control::commit::hex;
 use gristmill_cluster::control::limits::FILE_BYTES;
 use gristmill_cluster::node;
 use gristmill_cluster::node::task_size::Division;
-use gristmill_cluster::store::{Name, Pattern};
+use gristmill_cluster::store::Selection;
 use gristmill_engine::app::Format;
 use gristmill_engine::codec::{Compression, Decoder, HEAD};
 use gristmill_engine::error::Error;
@@ -505,27 +505,11 @@ fn first_bytes(channel: &Client, name: &str, length: u64) -> Result<Vec<u8>, Fai
 /// Lists a job's inputs in the same way as a master does.
 fn listing(channel: &Client, spec: &api::JobSpec) -> Result<Vec<Object>, Failure> {
     let mut objects = Vec::new();
-    for text in &spec.inputs {
-        let pattern = |text: &str| Pattern::new(text).map_err(|e| Failure::Cluster(format!("input {text}: {e}")));
-        let mut selector = pattern(text)?;
-
-        // As an input, a glob also selects the objects below the folders that it matches. Listing the glob itself would
-        // omit them, so list its prefix and filter below.
-        let listed = if selector.is_glob() { selector.prefix() } else { text };
-        let found = data::list(channel, listed)?;
-        let mut found: Vec<Object> = found.into_iter().map(|file| Object::new(file.name, file.bytes)).collect();
-        if !selector.is_glob() && !text.ends_with('/') {
-            // A plain name selects the object with that name if there is one, and otherwise all objects below that
-            // folder.
-            if let Some(index) = found.iter().position(|object| object.name == *text) {
-                objects.push(found.swap_remove(index));
-                continue;
-            }
-            selector = pattern(&format!("{text}/"))?;
-        }
-
-        found.retain(|object| Name::new(object.name.as_str()).is_ok_and(|name| selector.names_input(&name)));
-        objects.extend(found);
+    for input in &spec.inputs {
+        let selection = Selection(input);
+        let files = data::list(channel, selection.listed_name())?;
+        let listed = files.into_iter().map(|file| Object::new(file.name, file.bytes)).collect();
+        objects.extend(selection.select(listed));
     }
 
     if objects.is_empty() {
