@@ -360,7 +360,8 @@ impl Service for Apps {
         let name = Name::new(commit::app_file(&digest)).map_err(status)?;
         // Hold an upload slot until the file is stored.
         let _slot = self.data.budgets.uploads.wait_for_one(&who.name).await;
-        let received = self.data.receive(&who, &name, limits::FILE_BYTES, &mut messages).await?;
+        let limit = "the limit for a file of an app";
+        let received = self.data.receive(&who, &name, limits::FILE_BYTES, limit, &mut messages).await?;
         let bytes = received.bytes;
         let crc32c = received.crc32c;
         let failed = |e: std::io::Error| Status::internal(format!("this master cannot read {name}: {e}"));

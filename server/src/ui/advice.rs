@@ -36,6 +36,12 @@ pub(crate) fn next_step(text: &str) -> String {
     steps.join("; ")
 }
 
+/// An error and its `next_step` as one line in the words of the pages.
+pub(crate) fn line(facts: &str, step: &str) -> String {
+    let facts = message(facts);
+    if step.is_empty() { facts } else { format!("{facts}; {}", next_step(step)) }
+}
+
 fn words_of(advice: Advice) -> String {
     use Field::{AllowEmpty, BadRecords, Compress, Encoding, Flags, Format, Overwrite};
 

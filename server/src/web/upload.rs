@@ -1,9 +1,9 @@
-//! Receives the files that pages upload.
+//! Receives the files that pages upload, and words the errors of the API for these pages.
 
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::Method;
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
 use bytes::{Bytes, BytesMut};
 use serde::Deserialize;
 use serde_json::json;
@@ -16,6 +16,10 @@ use super::session::Visit;
 use super::{forwarded, query, submit};
 use crate::api::http;
 use crate::net::listener::bounds;
+use crate::ui::advice;
+
+/// Maximum size of an error of the API that is worded, in bytes.
+const MAX_ERROR_BYTES: usize = 64 << 10;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
@@ -24,24 +28,54 @@ struct Upload {
     overwrite: bool,
 }
 
+#[derive(Deserialize)]
+struct Refused {
+    error: ApiError,
+}
+
+#[derive(Deserialize)]
+struct ApiError {
+    code: String,
+    message: String,
+    next_step: String,
+}
+
 /// Handles uploaded files, either for the store or as part of an app.
 pub(super) async fn put(visit: Visit, parts: &[&str], request: Request) -> Result<Response, Status> {
     let Upload { name, overwrite } = query(&request)?;
-    match parts {
+    let answer = match parts {
         ["data", "file"] => {
             let address = file_route(&name, if overwrite { "?overwrite=true" } else { "" });
-            forwarded(&visit, Method::PUT, &address, request.into_body()).await
+            forwarded(&visit, Method::PUT, &address, request.into_body()).await?
         }
         ["app-files"] => {
             // Accept one file at a time, because the whole file is held in memory to compute its digest.
             let busy = |_| Status::unavailable("this master is stopping; try again");
             let _permit = visit.files().acquire().await.map_err(busy)?;
             let bytes = read_body(&name, request.into_body()).await?;
-            let file = submit::store_app_file(&visit, name, bytes).await?;
-            Ok(http::json_of(&json!(file)))
+            submit::store_app_file(&visit, name, bytes).await?
         }
-        _ => Err(Status::not_found("this address accepts no files")),
+        _ => return Err(Status::not_found("this address accepts no files")),
+    };
+
+    if answer.status().is_success() {
+        return Ok(answer);
     }
+    Ok(word_error(answer).await)
+}
+
+/// Rewrites an error of the API, whose advice is meant for the command line.
+async fn word_error(answer: Response) -> Response {
+    let status = answer.status();
+    let body = axum::body::to_bytes(answer.into_body(), MAX_ERROR_BYTES).await.unwrap_or_default();
+    let Ok(Refused { error }) = serde_json::from_slice(&body) else { return status.into_response() };
+
+    let message = match error.code.as_str() {
+        // The page has asked about the files that existed when the upload began.
+        "AlreadyExists" => "a file or folder has this name".into(),
+        _ => advice::line(&error.message, &error.next_step),
+    };
+    (status, http::json_of(&json!({"error": {"message": message}}))).into_response()
 }
 
 /// Reads an uploaded file of an app into memory. Times out if no data arrives for a while, because other uploads are

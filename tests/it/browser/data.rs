@@ -387,8 +387,15 @@ fn a_user_finds_their_own_and_the_shared_files() {
     page.visit(&address("bob"));
     page.shows("h1", "Permission denied");
 
-    // A user whose quota is used up can still drop a partition.
+    // The user has stored 4 bytes.
     let store = Store { folder: &folder, at };
+    store.out("user set-quota ann --stored 10");
+    page.visit(&address("ann/"));
+    page.types("[name=files]", folder.file("large.txt", "wheat and barley"));
+    page.click("[data-upload] button");
+    page.shows("#uploaded", "ann/large.txt is larger than 6 bytes, the room that your quota has left");
+
+    // A user whose quota is used up can still drop a partition.
     folder.file("store/rows.jsonl", rows_of(&[1, 2], "").join("\n"));
     store.out("submit sort rows.jsonl --input-format json -o ann/t --output-format jsonl --partition-by day");
     store.out("user set-quota ann --stored 1");

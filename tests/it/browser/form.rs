@@ -271,6 +271,24 @@ fn nothing_in_the_form_is_ignored() {
         assert!(outcome.as_ref().is_err_and(|message| message.contains(refusal)), "{fields}: {outcome:?}");
     }
 
+    // The command line refuses the same numbers of parts.
+    let submit = format!("submit streaming -input in/ -o refused --at {}", site.node.address);
+    for command in [submit.as_str(), "run streaming -input store/in"] {
+        for (flags, refusal) in [
+            ("-numReduceTasks 2", "--reducers is 3, but this app with these flags has 2"),
+            ("-D mapred.reduce.tasks=2", "--reducers is 3, but this app with these flags has 2"),
+            ("-reducer NONE", "--reducers has no effect"),
+        ] {
+            let ended = site.folder.run(&format!("{command} -mapper cat --reducers 3 {flags}"));
+            assert!(ended.code == Some(2) && ended.err.contains(refusal), "{command} {flags}: {ended:?}");
+        }
+    }
+
+    // The error of an upload names no flag.
+    let origin = format!("Origin: http://{}\r\n", site.node.address);
+    let (code, _, error) = asked(&site.node.address, "PUT", "/ui/data/file?name=in%2Fa.txt", &origin, "oats\n");
+    assert_eq!((code, error.trim()), (409, r#"{"error":{"message":"a file or folder has this name"}}"#));
+
     for (fields, command) in [
         ("app=streaming&mapper=cat&reducers=2&flags=-numReduceTasks 2&output=a", "--reducers 2"),
         ("app=streaming&mapper=cat&flags=-D mapreduce.map.maxattempts=9&output=b", "--max-attempts 9"),

@@ -220,7 +220,8 @@ impl Data {
             return Err(Status::already_exists(format!("{name} exists; choose another name or pass --overwrite")));
         }
 
-        let received = self.receive(who, &name, max_bytes, &mut messages).await?;
+        let limit = "the room that your quota has left; remove files, or ask an administrator for more";
+        let received = self.receive(who, &name, max_bytes, limit, &mut messages).await?;
         let bytes = received.bytes;
         let crc32c = received.crc32c;
         let mapped = map_file(&received.path).map_err(|e| Status::internal(format!("{name}: {e}")))?;

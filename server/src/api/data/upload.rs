@@ -73,11 +73,13 @@ fn reserve(volume: u64, held_by_user: u64) -> u64 {
 
 impl Data {
     /// Receives the messages of an upload that follow the first one. Accepts at most `max_bytes` bytes.
+    /// `limit` says in an error where that number comes from.
     pub(crate) async fn receive(
         &self,
         who: &Principal,
         name: &Name,
         max_bytes: u64,
+        limit: &str,
         messages: &mut (impl Stream<Item = Result<api::PutRequest, Status>> + Unpin),
     ) -> Result<Received, Status> {
         let failed = |e: io::Error| {
@@ -108,7 +110,8 @@ impl Data {
                 Some(Part::Content(piece)) if piece.len() <= PIECE => {
                     received_bytes += piece.len() as u64;
                     if received_bytes > max_bytes {
-                        return Err(Status::invalid_argument(format!("{name} is larger than {} MiB", max_bytes >> 20)));
+                        let message = format!("{name} is larger than {}, {limit}", Size(max_bytes));
+                        return Err(Status::invalid_argument(message));
                     }
 
                     // The writer stopped early, for example because the disk is full. Its error is returned below.

@@ -69,8 +69,7 @@ async function send(folder, upload, failed, report) {
     await put(`/ui/data/file?name=${encodeURIComponent(folder + path)}&overwrite=${upload.exists}`, file, report);
     return true;
   } catch ({ status, message }) {
-    const reason = status === 409 ? 'a file or folder has this name' : message.slice(`${file.name}: `.length);
-    failed.push({ path, reason, status });
+    failed.push({ path, reason: message.slice(`${file.name}: `.length), status });
     return false;
   }
 }

@@ -1,15 +1,18 @@
 //! Stores the uploaded files of an app, and reads the list of them that comes back with the form.
 
-use axum::http::{Method, StatusCode};
+use axum::http::Method;
+use axum::response::Response;
 use bytes::Bytes;
 use gristmill_cluster::control::commit::hex;
 use gristmill_proto::v1 as api;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use tonic::Status;
 
 use super::mistake::Mistake;
+use crate::api::http;
 use crate::ui::encoded;
 use crate::ui::submit::Field;
 use crate::web::forwarded;
@@ -20,24 +23,23 @@ pub(in crate::web) const FILE_BYTES: usize = 64 << 20;
 
 /// A file of an app that is stored in the cluster.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::web) struct StoredFile {
+struct StoredFile {
     path: String,
     /// SHA-256, hexadecimal.
     digest: String,
     bytes: u64,
 }
 
-/// Stores a file of an app in the cluster.
-pub(in crate::web) async fn store_app_file(visit: &Visit, path: String, content: Bytes) -> Result<StoredFile, Status> {
+/// Stores a file of an app in the cluster. Answers with its [`StoredFile`], or with the API's error.
+pub(in crate::web) async fn store_app_file(visit: &Visit, path: String, content: Bytes) -> Result<Response, Status> {
     let digest = hex(&Sha256::digest(&content));
     let bytes = content.len() as u64;
     let address = format!("/v1/app-files/{}", encoded(&digest));
     let answer = forwarded(visit, Method::PUT, &address, content.into()).await?;
-    match answer.status() {
-        StatusCode::OK => Ok(StoredFile { path, digest, bytes }),
-        StatusCode::FORBIDDEN => Err(Status::permission_denied("you may not upload apps")),
-        status => Err(Status::unavailable(format!("storing {path} failed: {status}; try again"))),
+    if !answer.status().is_success() {
+        return Ok(answer);
     }
+    Ok(http::json_of(&json!(StoredFile { path, digest, bytes })))
 }
 
 /// Parses the list that the page's script sends for a file field. Without the script, there is no list.
