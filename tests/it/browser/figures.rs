@@ -4,8 +4,8 @@ use serde_json::Value;
 
 use super::guarded::asked;
 use super::html::{Site, section, text};
-use crate::cluster::nodes::files;
-use crate::program::{ended, program, until};
+use crate::cluster::nodes::{Node, files};
+use crate::program::{CLOCK, Folder, ended, program, until};
 use crate::tools;
 
 /// Runs each action on three records in two tasks.
@@ -41,6 +41,19 @@ def slowly(group):
 
 
 gm.from_list([(n, n) for n in range(200)], parts=1).group_by_key().map(slowly).write_text("out/groups")
+"#;
+
+/// Its only task takes ten minutes.
+const TEN_MINUTES: &str = r#"
+import time
+
+
+def slowly(n):
+    time.sleep(0.1)
+    return n
+
+
+gm.from_list(list(range(6000)), parts=1).map(slowly).write_text("out/slow")
 "#;
 
 /// Writes a message that is longer than the history keeps, and has the separators of the engine's own messages.
@@ -122,6 +135,55 @@ fn the_pages_of_datasets_have_their_rows_source_lines_and_time_left() {
         let has_estimate = !shown(&site, &job, "facts").contains("Remaining unknown");
         status["maps"]["done"] == 1 && status["reduces"]["done"] == 0 && has_estimate
     });
+}
+
+/// The range of minutes that a job's page shows as its time left.
+fn minutes_left(site: &Site, job: &str) -> Option<(u32, u32)> {
+    let facts = shown(site, job, "facts");
+    let (_, remaining) = facts.split_once("Remaining ")?;
+    let (range, _) = remaining.split_once(" min")?;
+    let (lower, upper) = range.split_once(" to ")?;
+    Some((lower.parse().ok()?, upper.parse().ok()?))
+}
+
+/// Waits until the page of [`TEN_MINUTES`] has a range that holds the true time. That is 8 to 10 minutes for as long as
+/// a test waits.
+#[track_caller]
+fn awaits_true_time_left(site: &Site, job: &str) {
+    until("a range with the true time left", || {
+        minutes_left(site, job).is_some_and(|(lower, upper)| lower <= 8 && (10..=20).contains(&upper))
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_time_left_is_true_after_a_wait_for_a_slot_and_after_a_restart() {
+    const TWENTY_MINUTES_MS: u64 = 20 * 60 * 1000;
+
+    let folder = Folder::new();
+    folder.file("store/in/a.txt", "rye\n");
+    folder.file("wait.sh", "#!/bin/sh\nexec sleep 600\n");
+    let node = Node::start(&folder, "serve", "data", "--slots 1 --processes isolated");
+    let mut site = Site { node, folder };
+    let at = site.node.address.clone();
+
+    let blocker = format!("submit streaming in/ -o out/first -mapper wait.sh -file wait.sh --detach --at {at}");
+    let blocker = site.folder.out(&blocker).trim().to_string();
+    until("the only slot to be busy", || text(&site.page("/ui/workers")).contains("1 of 1 slot busy"));
+    run_script(&site, "waits.py", "detach=True", TEN_MINUTES);
+    let (job, _) = found(&site, "waits.py");
+    site.folder.file(CLOCK, TWENTY_MINUTES_MS.to_string());
+    let facts = shown(&site, &job, "facts");
+    assert!(facts.contains("Remaining unknown"), "{facts}");
+
+    site.folder.out(&format!("job cancel {blocker} --at {at}"));
+    awaits_true_time_left(&site, &job);
+
+    // The task begins again.
+    site.node.kill();
+    site.folder.file(CLOCK, (2 * TWENTY_MINUTES_MS).to_string());
+    site.node.begin(site.folder.path());
+    awaits_true_time_left(&site, &job);
 }
 
 #[test]
