@@ -2,4 +2,4 @@
 
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| gristmill_code::fuzz::python(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| gristmill_runners::fuzz::python(bytes));

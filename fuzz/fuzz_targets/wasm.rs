@@ -2,4 +2,4 @@
 
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| gristmill_code::fuzz::wasm(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| gristmill_runners::fuzz::wasm(bytes));

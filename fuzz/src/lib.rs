@@ -29,10 +29,10 @@ pub const TARGETS: [(&str, Run); 11] = [
     ("decompress", decompress::run),
     ("flags", flags::run),
     ("messages", messages::run),
-    ("python", gristmill_code::fuzz::python),
+    ("python", gristmill_runners::fuzz::python),
     ("rows", rows::run),
     ("segments", segments::run),
     ("shuffle", gristmill_cluster::node::worker::fuzz_shuffle),
     ("tables", tables::run),
-    ("wasm", gristmill_code::fuzz::wasm),
+    ("wasm", gristmill_runners::fuzz::wasm),
 ];

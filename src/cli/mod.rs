@@ -27,9 +27,9 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::ArgMatches;
-#[cfg(feature = "scripts")]
-use gristmill_code::{python, streaming, streaming::mrjob};
 use gristmill_engine::registry::Entry;
+#[cfg(feature = "scripts")]
+use gristmill_runners::{python, streaming, streaming::mrjob};
 
 #[cfg(feature = "scripts")]
 use commands::hadoop;
@@ -41,7 +41,7 @@ use output::{Failure, panics};
 /// Runs the command in the program's arguments and returns the exit code.
 pub(crate) fn main(apps: Vec<Entry>) -> ExitCode {
     #[cfg(feature = "scripts")]
-    if let Some(code) = gristmill_code::process::supervisor::run_if_requested(std::env::args_os()) {
+    if let Some(code) = gristmill_runners::process::supervisor::run_if_requested(std::env::args_os()) {
         return code;
     }
 
@@ -152,7 +152,7 @@ fn with_code_apps(apps: &[Entry]) -> Vec<Entry> {
     #[cfg(feature = "scripts")]
     entries.extend([streaming::entry(None), python::entry(None), mrjob::entry(None)]);
     #[cfg(feature = "wasm")]
-    entries.push(gristmill_code::wasm::entry(None));
+    entries.push(gristmill_runners::wasm::entry(None));
     entries
 }
 

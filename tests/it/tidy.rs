@@ -332,9 +332,9 @@ fn dependencies_point_one_way() {
     let absences: [(&str, &str, &[&str]); 7] = [
         ("wordfreq", "gristmill", &one_machine),
         ("gristmill-engine", "rayon", &one_machine),
-        ("gristmill-code", "gristmill-engine", &one_machine),
+        ("gristmill-runners", "gristmill-engine", &one_machine),
         ("gristmill-cluster", "openraft", &["tonic", "axum", "hyper", "sled", "kube", "tokio", "gristmill-server"]),
-        ("gristmill-server", "tonic", &["clap_complete", "rustyline", "gristmill-code", "gristmill"]),
+        ("gristmill-server", "tonic", &["clap_complete", "rustyline", "gristmill-runners", "gristmill"]),
         ("gristmill-raft", "openraft", &["tonic", "axum", "sled", "kube", "gristmill-engine", "gristmill"]),
         ("gristmill-proto", "prost", &["tonic", "gristmill-engine", "gristmill-raft"]),
     ];

@@ -71,7 +71,7 @@ pub(crate) fn session(program: &str, apps: &[Entry], parent: PathBuf) -> Result<
                 session.run(|observer| run(program, apps, folder.into(), &arguments, observer))
             }
             Ok(Request::Table(folder, table)) => session.run(|_| state_of_table(folder.into(), &table)),
-            Ok(Request::Restart) => gristmill_code::python::end_resident(),
+            Ok(Request::Restart) => gristmill_runners::python::end_resident(),
             #[cfg(feature = "cluster")]
             Ok(Request::Cluster(request)) => {
                 session
@@ -83,7 +83,7 @@ pub(crate) fn session(program: &str, apps: &[Entry], parent: PathBuf) -> Result<
         }
     }
 
-    gristmill_code::python::end_resident();
+    gristmill_runners::python::end_resident();
     drop(folder);
     #[cfg(feature = "cluster")]
     if let Some(connection) = connection {

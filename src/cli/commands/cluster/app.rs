@@ -254,7 +254,7 @@ pub(super) fn checked_flags(
     let entry =
         entry.ok_or_else(|| Failure::Usage(format!("'{kind}' is not a kind of app; use streaming, python or wasm")))?;
     #[cfg(feature = "scripts")]
-    let flags = if kind == gristmill_code::streaming::NAME {
+    let flags = if kind == gristmill_runners::streaming::NAME {
         let flags = flags.into_iter().map(Into::into).collect();
         let flags = gristmill_engine::runner::normalise_flags::flags(flags).into_iter();
         flags.map(|flag: std::ffi::OsString| flag.to_string_lossy().into_owned()).collect()
@@ -275,7 +275,7 @@ pub(super) fn checked_flags(
 /// workers have.
 #[cfg(feature = "scripts")]
 fn steps_of(program: &str, entries: &[Entry], kind: &str, flags: &[String], files: &[PathBuf]) -> String {
-    if kind != gristmill_code::python::NAME {
+    if kind != gristmill_runners::python::NAME {
         return String::new();
     }
 

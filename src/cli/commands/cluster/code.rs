@@ -1,21 +1,21 @@
 //! User code on a cluster. A worker's flags determine whether it runs users' programs, and what those programs may do.
-//! The sandbox itself is in `gristmill_code`, and `isolation` lists what it must hide. `make_portable` makes a submission
+//! The sandbox itself is in `gristmill_runners`, and `isolation` lists what it must hide. `make_portable` makes a submission
 //! independent of files that exist only on the user's machine.
 
 use clap::{ArgMatches, Command};
-#[cfg(feature = "scripts")]
-use gristmill_code::{python, streaming, streaming::mrjob};
 use gristmill_engine::registry::Entry;
 use gristmill_proto::v1 as api;
+#[cfg(feature = "scripts")]
+use gristmill_runners::{python, streaming, streaming::mrjob};
 
 #[cfg(feature = "scripts")]
 use super::isolation::{self, Isolation};
 use crate::cli::client::ClusterArgs;
 use crate::cli::output::Failure;
-#[cfg(feature = "scripts")]
-use gristmill_code::sandbox::flags::Policy;
 use gristmill_engine::mem::limit;
 use gristmill_engine::sizes::Size;
+#[cfg(feature = "scripts")]
+use gristmill_runners::sandbox::flags::Policy;
 use gristmill_server::boot::WorkerPart;
 
 /// Minimum memory for a task's code in bytes, unless the administrator sets another value.
@@ -130,7 +130,7 @@ pub(super) fn worker_apps(
         #[cfg(feature = "scripts")]
         mrjob::NAME => Some(mrjob::entry(Some(policy.clone()))),
         #[cfg(feature = "wasm")]
-        gristmill_code::wasm::NAME => Some(gristmill_code::wasm::entry(Some(memory))),
+        gristmill_runners::wasm::NAME => Some(gristmill_runners::wasm::entry(Some(memory))),
         _ => Some(entry.clone()),
     });
 

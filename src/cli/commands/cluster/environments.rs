@@ -11,10 +11,10 @@ use std::path::Path;
 use clap::ArgMatches;
 use gristmill_cluster::control::limits::{CAPABILITIES, FILE_BYTES};
 use gristmill_cluster::control::pools::RESERVED;
-use gristmill_code::python::compiled::{self, Compiled, PROCESSORS};
-use gristmill_code::python::{PACKED, pack};
 use gristmill_proto::v1 as api;
 use gristmill_proto::v1::cluster_client::ClusterClient;
+use gristmill_runners::python::compiled::{self, Compiled, PROCESSORS};
+use gristmill_runners::python::{PACKED, pack};
 use serde::{Deserialize, Serialize};
 
 use super::app::{missing, send};

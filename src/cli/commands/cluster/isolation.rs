@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::ArgMatches;
-use gristmill_code::sandbox::flags::{self, Policy, SandboxMode};
+use gristmill_runners::sandbox::flags::{self, Policy, SandboxMode};
 use gristmill_server::store::Location;
 
 use super::nodes::job_secrets;

@@ -1,15 +1,15 @@
 //! `check`: takes the arguments of `run python` or `run streaming`, and looks for mistakes in the job instead of writing its
-//! result. `gristmill_code::check` does the search.
+//! result. `gristmill_runners::check` does the search.
 
 use clap::builder::{EnumValueParser, TypedValueParser as _};
 use clap::{Arg, ArgAction, ArgMatches, Args as _, Command, value_parser};
-use gristmill_code::check::{Allowed, Check, DEFAULT_LIMIT, Verdict};
 use gristmill_engine::input::Input;
 use gristmill_engine::job::{Context, Options, Target};
 use gristmill_engine::registry::Entry;
 use gristmill_engine::row::OutputFormat;
 use gristmill_engine::sizes::counted;
 use gristmill_engine::steps::local::LocalJob;
+use gristmill_runners::check::{Allowed, Check, DEFAULT_LIMIT, Verdict};
 
 use super::{PreparedJob, UnlistedJob, announce_if_slow, or_interrupted};
 use crate::cli::flags::JobFlags;

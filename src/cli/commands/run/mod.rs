@@ -178,7 +178,7 @@ fn list_inputs(
 #[cfg(feature = "scripts")]
 fn has_serial_flag(matches: &ArgMatches) -> bool {
     let is_given = |id: &str| matches.value_source(id) == Some(clap::parser::ValueSource::CommandLine);
-    matches.ids().map(clap::Id::as_str).any(|id| gristmill_code::python::SERIAL.contains(&id) && is_given(id))
+    matches.ids().map(clap::Id::as_str).any(|id| gristmill_runners::python::SERIAL.contains(&id) && is_given(id))
 }
 
 /// A job whose flags and inputs are checked.
