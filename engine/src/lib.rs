@@ -17,7 +17,6 @@ pub mod bench;
 pub mod chain;
 pub mod codec;
 mod combine;
-mod compat;
 pub mod convert;
 pub mod dataset;
 pub mod error;
@@ -53,7 +52,5 @@ pub mod task;
 pub mod totals;
 pub mod value;
 
-#[doc(hidden)]
-pub use compat::*;
 #[doc(hidden)]
 pub use gristmill_knob::{self as knob, knob};

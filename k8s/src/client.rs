@@ -96,9 +96,6 @@ pub fn from_config(mut config: Config) -> Result<Client, Error> {
     Client::try_from(config).map_err(|e| Error::Client(describe(&e)))
 }
 
-#[doc(hidden)]
-pub use from_config as of_config;
-
 /// Describes a failed call in one line: the server's message, or the connection error.
 pub fn describe(error: &kube::Error) -> String {
     match error {

@@ -16,12 +16,8 @@ use crate::reason;
 pub const CONTAINER: &str = "worker";
 /// Maximum number of bytes in a pod's name, which is also its host name and therefore a DNS label (RFC 1123; *Object Names and IDs*).
 pub const MAX_NAME_BYTES: usize = 63;
-#[doc(hidden)]
-pub use MAX_NAME_BYTES as NAME;
 /// Maximum number of bytes in a pool's name.
 pub const MAX_POOL_NAME_BYTES: usize = 32;
-#[doc(hidden)]
-pub use MAX_POOL_NAME_BYTES as POOL;
 /// Maximum number of digits in a seat's index. Enough for the largest pool.
 const INDEX_DIGITS: usize = 6;
 /// Number of hexadecimal digits in a generation, and in the digest that replaces the end of a long prefix.

@@ -137,9 +137,6 @@ pub fn find_existing<'a>(client: &'a Client, namespace: &'a str, name: &'a str) 
     })
 }
 
-#[doc(hidden)]
-pub use find_existing as found;
-
 /// Names of the Secrets that must be created, given which of the four exist.
 fn missing(secret_names: &[String; 4], exists: [bool; 4]) -> Result<Vec<String>, Error> {
     let [ca, master, worker, admin] = secret_names;

@@ -19,9 +19,6 @@ pub struct EntryPosition {
     pub index: u64,
 }
 
-#[doc(hidden)]
-pub use EntryPosition as Place;
-
 impl EntryPosition {
     fn of(id: &LogId) -> Self {
         Self { term: id.committed_leader_id().term, index: id.index() }

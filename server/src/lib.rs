@@ -8,7 +8,6 @@
 pub mod api;
 pub mod boot;
 pub mod client;
-mod compat;
 pub mod dates;
 #[cfg(feature = "failpoints")]
 mod failpoint;
@@ -31,8 +30,6 @@ mod tests;
 use gristmill_raft::disk::{Folder, SledKv};
 use gristmill_raft::tokio::TokioRuntime;
 
-#[doc(hidden)]
-pub use compat::*;
 pub use gristmill_proto as proto;
 pub use gristmill_raft as raft;
 

@@ -240,7 +240,7 @@ impl JobSubmitter {
     /// deletion of an object blocks until its job is cancelled.
     fn owner(&self) -> Principal {
         let no_role = "";
-        let rights = Rights::these(&[Right::JobsRead, Right::JobsCancel]);
+        let rights = Rights::from_slice(&[Right::JobsRead, Right::JobsCancel]);
         Principal::with(&self.user, no_role, rights)
     }
 

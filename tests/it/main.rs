@@ -29,7 +29,6 @@ mod hostile_clients;
 mod http;
 #[cfg(all(feature = "kubernetes", feature = "scripts", feature = "ui", feature = "wasm"))]
 mod kubernetes;
-mod literals;
 #[cfg(all(feature = "cluster", feature = "scripts"))]
 mod mistakes;
 #[cfg(all(feature = "objects", feature = "scripts", feature = "ui"))]
@@ -39,8 +38,6 @@ mod process;
 mod program;
 #[cfg(feature = "cluster")]
 mod raft;
-#[cfg(feature = "objects")]
-mod released_api;
 mod run;
 mod share;
 #[cfg(all(feature = "cluster", feature = "scripts"))]

@@ -11,8 +11,6 @@ use super::Secret;
 pub const BYTES: std::ops::RangeInclusive<usize> = 12..=1024;
 /// Length of a generated password. Each character encodes 5 random bits, 120 in total.
 pub const GENERATED_LENGTH: usize = 24;
-#[doc(hidden)]
-pub use GENERATED_LENGTH as MADE_UP;
 
 /// Cost of hashing a password. A higher cost slows down brute-force guessing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,9 +80,6 @@ pub fn generate_password(random: &[u8; GENERATED_LENGTH]) -> Secret {
     let letter = |byte: &u8| char::from(LETTERS[usize::from(byte % 32)]);
     random.iter().map(letter).collect::<String>().into()
 }
-
-#[doc(hidden)]
-pub use generate_password as made_up;
 
 #[cfg(test)]
 mod tests {

@@ -22,8 +22,6 @@ use super::Secret;
 pub const AUDIENCE: &str = "gristmill";
 /// Lifetime of an access token, in seconds.
 pub const LIFETIME_S: u64 = 30 * 60;
-#[doc(hidden)]
-pub use LIFETIME_S as HOLDS_S;
 /// Tolerated clock skew, in seconds: how far the signing master's clock may be ahead of this machine's clock.
 const AHEAD_S: u64 = 60;
 /// Maximum length of a token, in bytes.
@@ -77,11 +75,6 @@ impl Claims {
             return Err(Refusal::Early);
         }
         Ok(())
-    }
-
-    #[doc(hidden)]
-    pub fn holds(&self, now_s: u64) -> Result<(), Refusal> {
-        self.check_validity(now_s)
     }
 }
 

@@ -170,11 +170,6 @@ impl Access {
         self.principal(session, now_ms)
     }
 
-    #[doc(hidden)]
-    pub fn machine(&self, session: u64, digest: &[u8; 32], now_ms: u64) -> Result<Principal, InvalidSession> {
-        self.principal_of_token(session, digest, now_ms)
-    }
-
     /// The principal of a service account. The caller must already have authenticated the account. Succeeds even if the
     /// account's user is required to change their password.
     ///
@@ -183,11 +178,6 @@ impl Access {
     pub fn principal_of_account(&self, account: &str) -> Result<Principal, InvalidSession> {
         let name = self.accounts.get(account).ok_or(InvalidSession)?;
         self.by_account(name)
-    }
-
-    #[doc(hidden)]
-    pub fn of_account(&self, account: &str) -> Result<Principal, InvalidSession> {
-        self.principal_of_account(account)
     }
 
     /// The principal of a user who authenticated as a service account.

@@ -145,11 +145,6 @@ impl Job {
         self.plan.as_ref().is_some_and(|plan| plan.reduces == 0)
     }
 
-    #[doc(hidden)]
-    pub fn only_maps(&self) -> bool {
-        self.is_map_only()
-    }
-
     /// Whether the job can commit as soon as all maps are done, because it runs no reduce tasks.
     pub fn ends_with_maps(&self) -> bool {
         self.phase() == Phase::Map || self.is_map_only()
@@ -220,11 +215,6 @@ impl Job {
             }
         }
         false
-    }
-
-    #[doc(hidden)]
-    pub fn is_spoilt(&self) -> bool {
-        self.has_too_many_bad_records()
     }
 
     /// Moves the job to its next state if the required tasks are done. Skips states in which there is nothing to do.

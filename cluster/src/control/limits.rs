@@ -94,8 +94,6 @@ pub const LONG_NAME_BYTES: usize = 128;
 pub const SPEC_BYTES: usize = 64 << 10;
 /// Maximum number of jobs in a sequence: a job and its follow-up jobs (`then`).
 pub const SEQUENCE: usize = 16;
-#[doc(hidden)]
-pub use SEQUENCE as CHAIN;
 /// Maximum number of input names and patterns of a job.
 pub const INPUTS: usize = 1_000;
 /// Maximum number of flags of an app.

@@ -110,11 +110,6 @@ impl TaskRecord {
         self.result.as_ref().is_some_and(|result| result.attempt == attempt)
     }
 
-    #[doc(hidden)]
-    pub fn counted(&self, attempt: AttemptId) -> bool {
-        self.has_accepted(attempt)
-    }
-
     pub fn has_failed(&self, attempt: AttemptId) -> bool {
         self.failed.iter().any(|failed| failed.attempt == attempt)
     }

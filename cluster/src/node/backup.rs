@@ -370,9 +370,6 @@ pub struct RestoredState {
     pub accounts_ms: Option<u64>,
 }
 
-#[doc(hidden)]
-pub use RestoredState as Beginning;
-
 /// Prepares a backup for a new cluster: removes the workers, reads from the store the newest accounts and how jobs
 /// ended after the backup, and claims a new generation. Every call claims another generation. Nothing else may write to
 /// the cluster's part of the store during the call.
@@ -389,9 +386,6 @@ pub async fn start_new_cluster<E: Env>(env: &E, Loaded { info, mut state }: Load
     let index = state.start_new_cluster(generation << INDEX_BITS, env.wall_ms(), &ended);
     Ok(RestoredState { state, term: generation << TERM_BITS, index, ended: ended.len(), accounts_ms })
 }
-
-#[doc(hidden)]
-pub use start_new_cluster as begin_anew;
 
 /// Loads the newest copy of the accounts that belongs to the state of a backup, if there is one.
 async fn load_accounts<E: Env>(env: &E, backup: &State) -> Result<Option<Loaded>, Error> {

@@ -26,8 +26,6 @@ pub mod task_size;
 pub mod worker;
 
 pub use objects::with_retries;
-#[doc(hidden)]
-pub use objects::with_retries as patiently;
 pub use outage::through_outage;
 pub use spec::{codec, compression, options as options_of};
 

@@ -119,9 +119,6 @@ pub fn attempt_key(cluster: &str, job: &str, part: u32, attempt: &str) -> Result
 /// The objects of the existing output, as listed when overwriting began.
 type Replaced = Vec<(Name, Meta)>;
 
-#[doc(hidden)]
-pub use {Operation as Step, operations as steps};
-
 /// One step of publishing. It is safe for any caller to repeat it at any later time.
 #[derive(Clone, Debug)]
 pub enum Operation {

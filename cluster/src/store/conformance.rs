@@ -19,9 +19,6 @@ pub fn block_on<T>(future: impl Future<Output = T>) -> T {
     }
 }
 
-#[doc(hidden)]
-pub use block_on as now;
-
 fn name(name: &str) -> Name {
     Name::new(name).unwrap_or_else(|e| panic!("{e}"))
 }

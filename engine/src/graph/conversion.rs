@@ -56,11 +56,6 @@ impl Graph {
         }
     }
 
-    #[doc(hidden)]
-    pub fn own(&self) -> Cow<'_, Self> {
-        self.without_conversion()
-    }
-
     pub(super) fn own_steps(&self) -> &[Step] {
         match self.conversion() {
             Some(_) => &self.steps[..self.steps.len() - 1],

@@ -26,8 +26,6 @@ impl Join {
     /// Name of the counter that reports how many bytes a source needs in memory beyond the size of its records, for
     /// example for the decoded rows of a batch.
     pub const EXTRA_BYTES_COUNTER: &str = "gristmill:bytes to look up";
-    #[doc(hidden)]
-    pub const MORE_BYTES: &str = Self::EXTRA_BYTES_COUNTER;
 
     /// Chooses the source to broadcast, given the size of each in memory in bytes. `None` if both must be sorted.
     pub fn broadcast(self, bytes: [u64; 2]) -> Option<usize> {

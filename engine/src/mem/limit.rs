@@ -15,9 +15,6 @@ pub fn total_bytes() -> u64 {
     limit(Path::new("/")).unwrap_or(FALLBACK_MEMORY)
 }
 
-#[doc(hidden)]
-pub use total_bytes as whole;
-
 /// Half of the memory that this process may use.
 pub fn half() -> u64 {
     (total_bytes() / 2).max(MIN_MEMORY)

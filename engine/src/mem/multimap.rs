@@ -98,12 +98,6 @@ impl Multimap {
         )
     }
 
-    #[doc(hidden)]
-    #[inline(always)]
-    pub fn all(&self, key: &[u8]) -> impl Iterator<Item = &[u8]> {
-        self.values_of(key)
-    }
-
     /// Loads the entries of the first 128 keys into the cache. This is faster than letting each lookup miss the cache,
     /// because the misses of this batch overlap.
     pub fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {

@@ -46,9 +46,6 @@ pub fn duplicate_name(name: &str) -> Error {
     ))
 }
 
-#[doc(hidden)]
-pub use duplicate_name as left_twice;
-
 /// The error of a job with more than [`MAX_FILES`] side files.
 pub fn too_many() -> Error {
     Error::Usage(format!("the output would have more than {MAX_FILES} files; write fewer, or use fewer tasks"))

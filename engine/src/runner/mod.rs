@@ -46,19 +46,11 @@ use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 
 pub use attempt::AttemptError;
-#[doc(hidden)]
-pub use attempt::AttemptError as Trouble;
 pub use checkpoint::Checkpoint;
 pub use division::{Division, Layout};
 pub use job::{Reduces, RunnerJob};
 pub use keys::{Comparator, KeySpec, Partition};
 pub use open_files::RangeRequest;
-#[doc(hidden)]
-pub use open_files::RangeRequest as Wanted;
-#[doc(hidden)]
-pub use text::MapperInput as Fed;
-#[doc(hidden)]
-pub use text::PairSeparator as Between;
 pub use text::{Fields, MapperInput, PairFields, PairSeparator, Shape, Text, Written};
 
 use crate::app::{Delimiter, Format};
@@ -68,8 +60,6 @@ use crate::mem::digest::Digest;
 use crate::pipeline::even_share;
 use crate::report::{Context, Observer};
 use crate::row::Batch;
-#[doc(hidden)]
-pub use crate::stats::Bad;
 pub use crate::stats::{BadRecord, Counters};
 use crate::steps::Steps;
 

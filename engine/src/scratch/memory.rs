@@ -66,11 +66,6 @@ impl Memory {
         bytes[index] ^= 1 << (bit % 8);
     }
 
-    #[doc(hidden)]
-    pub fn rot(&self, name: &str, bit: u64) {
-        self.flip_bit(name, bit);
-    }
-
     fn check(&self, op: Op, name: &str) -> io::Result<()> {
         if op != Op::List {
             check_name(name)?;

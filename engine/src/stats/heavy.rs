@@ -6,12 +6,8 @@
 
 /// Number of keys kept per part.
 pub const KEYS_PER_PART: usize = 3;
-#[doc(hidden)]
-pub use KEYS_PER_PART as OF_A_PART;
 /// Number of keys kept per job.
 pub const KEYS_PER_JOB: usize = 10;
-#[doc(hidden)]
-pub use KEYS_PER_JOB as OF_A_JOB;
 /// Maximum number of bytes kept of each key.
 pub const KEY_BYTES: usize = 64;
 

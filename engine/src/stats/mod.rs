@@ -34,9 +34,6 @@ pub struct BadRecord {
     pub record: Vec<u8>,
 }
 
-#[doc(hidden)]
-pub use BadRecord as Bad;
-
 /// Maximum number of bad records that a job may skip. Bounds memory.
 pub(crate) const MAX_BAD: usize = 100_000;
 

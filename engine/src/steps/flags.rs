@@ -84,9 +84,5 @@ impl Request {
     }
 }
 
-/// The error message that earlier releases gave for `--skip-bad-records`.
-#[doc(hidden)]
-pub const NO_SKIPPING: &str =
-    "a job with steps cannot skip bad records; leave --skip-bad-records out, and skip them in map";
 /// The error for a `--keep-steps` folder whose results would lie inside the output, or would replace inputs.
 pub const KEPT_APART: &str = "--keep-steps needs a folder outside of the output, and without inputs of the job";

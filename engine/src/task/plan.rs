@@ -54,11 +54,6 @@ impl Object {
         self.stream = reading.is_stream(&self.name, head).ok();
     }
 
-    #[doc(hidden)]
-    pub fn look(&mut self, head: &[u8], options: &Options) {
-        self.detect_stream(head, options);
-    }
-
     /// Whether the object must be read from its start to its end.
     pub fn is_stream(&self) -> bool {
         self.stream.unwrap_or_else(|| self.compression().is_some())

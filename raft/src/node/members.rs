@@ -157,11 +157,6 @@ impl<E: Env, S: StateMachine> Node<E, S> {
         Some(Peer { id, address: member.address.clone() })
     }
 
-    #[doc(hidden)]
-    pub fn heir(&self) -> Option<Peer> {
-        self.best_successor()
-    }
-
     /// Hands leadership to another voter and waits until it leads.
     ///
     /// # Errors

@@ -156,11 +156,6 @@ impl<E: Env, S: StateMachine> Node<E, S> {
         let _ = E::Rt::timeout(within, led).await;
     }
 
-    #[doc(hidden)]
-    pub async fn led(&self, within: Duration) {
-        self.wait_for_leader(within).await;
-    }
-
     /// Whether this node leads and a quorum has confirmed that within twice the longest election timeout. After that
     /// time, another node may lead. This only reads metrics and asks no other node, so it guarantees less than
     /// [`Node::read`].
@@ -184,11 +179,6 @@ impl<E: Env, S: StateMachine> Node<E, S> {
     /// The vote and the last entry that are on this node's disk.
     pub fn durable_promise(&self) -> Promise {
         Promise::from(&self.inner.store.synced())
-    }
-
-    #[doc(hidden)]
-    pub fn holds(&self) -> Promise {
-        self.durable_promise()
     }
 
     /// The leadership, as far as this node knows.

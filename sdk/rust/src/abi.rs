@@ -126,9 +126,6 @@ pub unsafe fn take_bytes(pointer: *mut u8, len: usize) -> Vec<u8> {
     unsafe { Vec::from_raw_parts(pointer, len, len) }
 }
 
-#[doc(hidden)]
-pub use take_bytes as given;
-
 /// Takes ownership of a string that the host passed.
 ///
 /// # Safety

@@ -152,11 +152,6 @@ impl Sums {
         self.emit_slots(out);
     }
 
-    #[doc(hidden)]
-    pub fn hand_on(&mut self, out: &mut Pairs) {
-        self.flush(out);
-    }
-
     fn emit_slots(&mut self, out: &mut Pairs) {
         let mut short = [0; INLINE];
         for slot in self.slots.iter_mut().filter(|slot| slot.sum > 0) {

@@ -242,12 +242,6 @@ impl Client {
         Self { bearer, ..self }
     }
 
-    #[doc(hidden)]
-    #[must_use]
-    pub fn showing(self, bearer: Option<AsciiMetadataValue>) -> Self {
-        self.with_bearer(bearer)
-    }
-
     fn request<T>(&self, message: T, within: Duration) -> Request<T> {
         let mut request = grpc_status::request(message, within);
         if let Some(bearer) = self.bearer.clone() {

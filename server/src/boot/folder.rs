@@ -174,9 +174,6 @@ pub fn record_membership(data: &Path, cluster: u64, stage: Stage) -> Result<(), 
     write(data, CLUSTER, &format!("{cluster:016x} {}\n", stage.word()))
 }
 
-#[doc(hidden)]
-pub use record_membership as belong;
-
 /// Returns the worker's id, by which the cluster recognises it after a restart. Creates the id on first use.
 ///
 /// # Errors

@@ -24,8 +24,6 @@ use prometheus::{HistogramVec, IntCounterVec, Registry};
 pub(super) use page::Page;
 pub use sync::Synced;
 pub use table::enum_label;
-#[doc(hidden)]
-pub use table::enum_label as word;
 
 /// Path of the metrics page.
 pub(super) const PATH: &str = "/metrics";

@@ -159,9 +159,6 @@ pub fn leader_redirect(status: &Status) -> Option<Option<String>> {
     Some(leader)
 }
 
-#[doc(hidden)]
-pub use leader_redirect as elsewhere;
-
 fn never_connected(status: &Status) -> bool {
     std::iter::successors(status.source(), |e| (*e).source()).any(|e| e.is::<ConnectError>())
 }

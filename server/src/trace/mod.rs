@@ -161,11 +161,6 @@ impl Trace {
         changed
     }
 
-    #[doc(hidden)]
-    pub fn learn(&mut self, events: &[api::JobEvent]) -> Vec<u32> {
-        self.record_events(events)
-    }
-
     fn record_incident(&mut self, event: &api::JobEvent) {
         let is_same = |incident: &api::JobEvent| {
             incident.time_ms == event.time_ms && incident.what == event.what && incident.worker == event.worker

@@ -40,19 +40,11 @@ pub fn broken_invariants(outcome: &Outcome) -> Vec<u8> {
     numbers
 }
 
-#[doc(hidden)]
-pub use broken_invariants as broken;
-
 impl Case {
     /// Generates the case of a seed: see [`tree`].
     pub fn from_seed(seed: u64, swarm: bool, large: bool) -> Self {
         let plan = tree(seed, swarm, large).current();
         Self { about: String::new(), seed, swarm, large, invariants: Vec::new(), plan }
-    }
-
-    #[doc(hidden)]
-    pub fn of(seed: u64, swarm: bool, large: bool) -> Self {
-        Self::from_seed(seed, swarm, large)
     }
 
     pub fn run(&self) -> Outcome {

@@ -68,11 +68,6 @@ impl State {
         cx.index
     }
 
-    #[doc(hidden)]
-    pub fn begin_anew(&mut self, first: u64, now_ms: u64, ended: &BTreeMap<u64, Ended>) -> u64 {
-        self.start_new_cluster(first, now_ms, ended)
-    }
-
     /// A state with only the accounts and the audit log, for [`State::restore_accounts`]. It lacks the private parts of
     /// the signing keys.
     #[must_use]

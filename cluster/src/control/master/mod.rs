@@ -165,9 +165,6 @@ pub enum Proposed {
     NotLeader,
 }
 
-#[doc(hidden)]
-pub use EffectError as StepError;
-
 /// Why an operation of a job failed.
 #[derive(Clone, Debug, PartialEq)]
 pub enum EffectError {

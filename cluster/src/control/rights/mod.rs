@@ -84,11 +84,6 @@ impl Rights {
         Self(set)
     }
 
-    #[doc(hidden)]
-    pub const fn these(rights: &[Right]) -> Self {
-        Self::from_slice(rights)
-    }
-
     /// The set of rights with these names.
     ///
     /// # Errors
@@ -117,12 +112,6 @@ impl Rights {
     #[must_use]
     pub const fn intersection(self, others: Self) -> Self {
         Self(self.0 & others.0)
-    }
-
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn both(self, others: Self) -> Self {
-        self.intersection(others)
     }
 
     /// Names of the rights in the set.

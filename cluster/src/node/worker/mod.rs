@@ -244,11 +244,6 @@ impl<E: Env> Worker<E> {
         vec![("plans", plans), ("apps", apps.len()), ("helped jobs", owners.len()), ("calls for help", helpers.len())]
     }
 
-    #[doc(hidden)]
-    pub fn held(&self) -> Vec<(&'static str, usize)> {
-        self.collection_sizes()
-    }
-
     /// Answers [`Method::Fetch`] with segments of this worker.
     pub fn fetch(&self, request: Bytes) -> gristmill_raft::net::BoxStream<'static, Result<Bytes, CallError>> {
         let cluster = self.inner.cluster.load(Relaxed);

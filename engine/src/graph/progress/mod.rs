@@ -200,11 +200,6 @@ impl Progress {
         }
     }
 
-    #[doc(hidden)]
-    pub fn bequeath(&mut self, folder: &str) {
-        self.hand_over_datasets(folder);
-    }
-
     /// The folder of each dataset inherited from an earlier run.
     pub fn inherited(&self) -> impl Iterator<Item = &str> {
         self.inherited.values().map(String::as_str)

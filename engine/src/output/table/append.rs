@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::ledger::{Ledger, stamp};
+use super::ledger::Ledger;
 use super::select::Content;
 use super::{Action, Schema, Table};
 use crate::mem::digest::Digest;
@@ -187,32 +187,5 @@ impl Append {
             Removal::Merged(_) => Action::Compact,
             Removal::Partitions(_) | Removal::Inputs(_) => Action::Drop,
         }
-    }
-
-    /// Returns whether the table has not had this file yet, by its name and `version` alone. If so, the job must read
-    /// it. A [`Selection`](super::Selection) also knows files that were touched or moved.
-    ///
-    /// # Errors
-    /// Fails if the table has recorded another version of the file, or may have recorded the file under another name.
-    #[doc(hidden)]
-    pub fn admit_file(&mut self, table: Option<&Table>, name: &str, len: u64, version: &str) -> Result<bool, String> {
-        let new_inputs = self.inputs.get_or_insert_default();
-        let stamp = stamp(len, version);
-        if let Some(Table { log, .. }) = table {
-            match log.ledger.inputs.get(name) {
-                Some(known) if known.stamp == stamp => return Ok(false),
-                Some(_) => return Err(format!("its input {name} has changed since it was added")),
-                None if new_inputs.is_empty() => super::select::check_alias(&log.ledger, name)?,
-                None => {}
-            }
-        }
-
-        new_inputs.insert(name.into(), stamp);
-        Ok(true)
-    }
-
-    #[doc(hidden)]
-    pub fn admit(&mut self, table: Option<&Table>, name: &str, (len, version): (u64, &str)) -> Result<bool, String> {
-        self.admit_file(table, name, len, version)
     }
 }

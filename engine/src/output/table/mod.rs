@@ -136,16 +136,6 @@ impl<'a> Addition<'a> {
         Ok(Self { append, job, manifest, schema, origins: Vec::new(), bad_inputs: Vec::new() })
     }
 
-    #[doc(hidden)]
-    pub fn new<'f>(
-        (append, job): (&'a Append, &'a str),
-        manifest: &'a Manifest,
-        schema: Schema,
-        files: impl IntoIterator<Item = &'f str>,
-    ) -> Result<Self, String> {
-        Self::from_output(append, job, manifest, schema, files)
-    }
-
     /// Whether the job has rows, and has not merged them from the table's own.
     fn adds_rows(&self) -> bool {
         self.manifest.records > 0 && self.append.action() != Action::Compact

@@ -89,11 +89,6 @@ impl Listener {
         Ok(Self { tcp: TcpListener::from_std(twin)?, address: self.address, wire, lines })
     }
 
-    #[doc(hidden)]
-    pub fn twin(&self) -> io::Result<Self> {
-        self.try_clone()
-    }
-
     /// The bound address, with the actual port.
     pub fn address(&self) -> SocketAddr {
         self.address

@@ -21,9 +21,6 @@ pub fn shell_line<'w>(words: impl IntoIterator<Item = &'w str>) -> String {
     words.into_iter().map(quoted).collect::<Vec<_>>().join(" ")
 }
 
-#[doc(hidden)]
-pub use shell_line as line;
-
 /// The command line that submits the same job again.
 pub(super) fn command(job: &api::JobStatus) -> String {
     let spec = job.spec.clone().unwrap_or_default();

@@ -343,9 +343,6 @@ if (canvas) timeline(canvas).add(JSON.parse(document.getElementById('data').text
     document.into_string()
 }
 
-#[doc(hidden)]
-pub use standalone_page as alone;
-
 /// The URL of a task's log.
 fn log_url(job: &api::JobStatus, task: &str) -> String {
     format!("/ui/jobs/{}/log?task={}", job.id, encoded(task))

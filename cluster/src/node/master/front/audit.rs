@@ -13,11 +13,6 @@ impl<E: MasterEnv> MasterNode<E> {
         self.inner.audit().refusal(user, session, from, action, target, why);
     }
 
-    #[doc(hidden)]
-    pub fn refusal(&self, user: &str, session: &str, from: &str, action: &str, target: &str, why: &ApiError) {
-        self.audit_refusal(user, session, from, action, target, why);
-    }
-
     /// Records that a call of an authenticated user was rejected.
     pub fn denied(&self, who: &Principal, action: &str, target: &str, why: &ApiError) {
         self.inner.audit().denied(who, action, target, why);
@@ -32,11 +27,6 @@ impl<E: MasterEnv> MasterNode<E> {
     /// Records an action that does not go through the replicated log.
     pub fn audit_action(&self, who: &Principal, action: &str, target: &str) {
         self.inner.audit().done(who, action, target);
-    }
-
-    #[doc(hidden)]
-    pub fn done(&self, who: &Principal, action: &str, target: &str) {
-        self.audit_action(who, action, target);
     }
 
     /// Receives audit events from another master, and adds them to the replicated log.

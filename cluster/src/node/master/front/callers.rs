@@ -31,11 +31,6 @@ impl<E: MasterEnv> MasterNode<E> {
         self.inner.gate.authenticate_fresh(bearer).await
     }
 
-    #[doc(hidden)]
-    pub async fn authenticate_anew(&self, bearer: &str) -> Result<Principal, ApiError> {
-        self.authenticate_fresh(bearer).await
-    }
-
     /// The user who is bound to a service account, given as `NAMESPACE/NAME`. The caller must have verified that the
     /// request comes from that account.
     ///
@@ -60,11 +55,6 @@ impl<E: MasterEnv> MasterNode<E> {
     /// Same as [`MasterNode::authenticate`].
     pub async fn check_still_valid(&self, who: &Principal) -> Result<(), ApiError> {
         self.inner.gate.check_still_valid(who).await
-    }
-
-    #[doc(hidden)]
-    pub async fn is_still_here(&self, who: &Principal) -> Result<(), ApiError> {
-        self.check_still_valid(who).await
     }
 
     /// Whether the caller may read the file `name`, or, if `name` is a prefix, all files that begin with it.

@@ -25,9 +25,4 @@ impl<E: MasterEnv> MasterNode<E> {
         sizes.push(("started jobs", leading.started_jobs.len()));
         sizes
     }
-
-    #[doc(hidden)]
-    pub fn held(&self) -> Vec<(&'static str, usize)> {
-        self.collection_sizes()
-    }
 }

@@ -29,7 +29,6 @@ use crate::mem::digest::Digest;
 use crate::output::commit::PartEntry;
 pub(super) use content::Content;
 pub use examiner::{Examined, Examiner};
-pub(super) use moves::check_alias;
 use unrecorded::Unrecorded;
 
 const REBUILD: Advice = Advice::Rebuild;

@@ -234,7 +234,7 @@ impl Selection<'_> {
 
 /// Fails if one of `name` and the recorded names is a local path and the other is a name in a cluster's folder, so that
 /// both may refer to the same file.
-pub(in crate::output::table) fn check_alias(ledger: &Ledger, name: &str) -> Result<(), String> {
+fn check_alias(ledger: &Ledger, name: &str) -> Result<(), String> {
     let may_be_alias = |other: &&String| {
         let either_is_url = name.contains("://") || other.contains("://");
         let only_one_is_local = name.starts_with('/') != other.starts_with('/');

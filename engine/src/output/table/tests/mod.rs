@@ -56,17 +56,14 @@ fn a_table_keeps_the_spelling_of_its_partition_column() {
 }
 
 #[test]
-fn an_input_is_added_once_and_named_if_it_changes() {
+fn two_jobs_cannot_add_the_same_input() {
     let empty = Table::from_bytes(&Table::empty()).unwrap();
     let mut append = Append::new(None, false);
-    assert_eq!(append.admit_file(None, "/in/a", 5, "x"), Ok(true));
-    let had = commit(&empty, &append, "a", &["part-00000"]).unwrap().table;
-    assert!(commit(&had, &append, "b", &["part-00000"]).unwrap_err().starts_with("another job has added /in/a"));
-    let mut again = Append::new(Some(&had), false);
-    assert_eq!((again.admit_file(Some(&had), "/in/a", 5, "x"), again.has_nothing_new()), (Ok(false), true));
-    assert!(again.admit_file(Some(&had), "/in/a", 5, "y").unwrap_err().contains("/in/a has changed"));
-    assert!(again.admit_file(Some(&had), "in/a", 5, "x").unwrap_err().contains("cannot tell"));
-    assert_eq!(again.admit_file(Some(&had), "s3://b/in/a", 5, "x"), Ok(true));
+    append.inputs = Some(BTreeMap::from([("/in/a".into(), ledger::stamp(5, "x"))]));
+
+    let added = commit(&empty, &append, "a", &["part-00000"]).unwrap().table;
+    let refusal = commit(&added, &append, "b", &["part-00000"]).unwrap_err();
+    assert!(refusal.starts_with("another job has added /in/a"), "{refusal}");
 }
 
 #[test]
