@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::Mutex;
 
-use gristmill::engine::sync::lock;
+use gristmill_engine::sync::lock;
 
 fn pytest(arguments: &[&str]) {
     // One run at a time: each uses all cores and prints directly to the terminal.

@@ -3,9 +3,9 @@
 
 use std::sync::Mutex;
 
-use gristmill::cluster::proto::v1 as api;
-use gristmill::cluster::proto::v1::data_client::DataClient;
-use gristmill::cluster::proto::v1::put_request::Part;
+use gristmill_proto::v1 as api;
+use gristmill_proto::v1::data_client::DataClient;
+use gristmill_proto::v1::put_request::Part;
 
 use crate::http::{Answer, Request, listen, serve};
 use crate::process::Process;

@@ -7,14 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gristmill::client::Options;
-use gristmill::cluster::net::channels::{Channels, Lane};
-use gristmill::cluster::net::connector::Connector;
-use gristmill::cluster::net::wire::Wire;
-use gristmill::cluster::proto::internal::v1 as node;
-use gristmill::cluster::proto::v1::ListJobsRequest;
-use gristmill::cluster::proto::v1::jobs_client::JobsClient;
-use gristmill::cluster::tls::roles::Roles;
-use gristmill::cluster::tls::{Files, Tls};
+use gristmill_proto::internal::v1 as node;
+use gristmill_proto::v1::ListJobsRequest;
+use gristmill_proto::v1::jobs_client::JobsClient;
+use gristmill_server::net::channels::{Channels, Lane};
+use gristmill_server::net::connector::Connector;
+use gristmill_server::net::wire::Wire;
+use gristmill_server::tls::roles::Roles;
+use gristmill_server::tls::{Files, Tls};
 use node::admin_client::AdminClient;
 use node::masters_client::MastersClient;
 use node::peer_client::PeerClient;
@@ -189,7 +189,7 @@ fn authority_named(name: &str) -> rcgen::CertificateParams {
 fn certificates_of_two_authorities(folder: &Folder) {
     folder.out("certs init certs --name gristmill.example.com");
     let own = CertificateDer::from_pem_slice(folder.read("certs/ca.pem").as_bytes()).unwrap();
-    let own_name = gristmill::cluster::tls::x509::Certificate::read(&own).unwrap().common_name;
+    let own_name = gristmill_server::tls::x509::Certificate::read(&own).unwrap().common_name;
     let own_key = rcgen::KeyPair::from_pem(&folder.read("certs/ca-key.pem")).unwrap();
     issue(folder, "certs/plain", &[], &rcgen::Issuer::new(authority_named(&own_name), own_key));
 

@@ -5,8 +5,8 @@ use std::io::{self, Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-use gristmill::cluster::proto::v1::ListJobsRequest;
-use gristmill::cluster::proto::v1::jobs_client::JobsClient;
+use gristmill_proto::v1::ListJobsRequest;
+use gristmill_proto::v1::jobs_client::JobsClient;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, SanType};
 use serde_json::{Value, json};
 

@@ -1,6 +1,6 @@
 //! Checks that docs/reference/rights.md is up to date, and that `RUST_LOG` never exposes a secret in a log.
 
-use gristmill::engine::control::rights::{BUILT_IN, CALLS, Needs, RIGHTS, Right};
+use gristmill_cluster::control::rights::{BUILT_IN, CALLS, Needs, RIGHTS, Right};
 use serde_json::json;
 
 use super::access::{PASSWORD, ask, login, user};

@@ -9,7 +9,7 @@ use std::fmt::Debug;
 use std::sync::{Arc, Mutex};
 
 use gristmill::dataset::{Dataset, Settings, read_csv, read_json, read_text};
-use gristmill::engine::job::Observer;
+use gristmill_engine::job::Observer;
 use gristmill_sim::Test;
 use serde::{Deserialize, Deserializer, Serialize};
 

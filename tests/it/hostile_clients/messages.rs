@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use gristmill::cluster::proto::prost::Message;
-use gristmill::cluster::proto::v1::put_request::Part;
-use gristmill::cluster::proto::{internal::v1 as internal, v1};
+use gristmill_proto::prost::Message;
+use gristmill_proto::v1::put_request::Part;
+use gristmill_proto::{internal::v1 as internal, v1};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 

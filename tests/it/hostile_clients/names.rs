@@ -4,9 +4,9 @@
 use std::fs;
 use std::os::unix::fs::symlink;
 
-use gristmill::cluster::proto::v1 as api;
-use gristmill::cluster::proto::v1::data_client::DataClient;
-use gristmill::cluster::proto::v1::put_request::Part;
+use gristmill_proto::v1 as api;
+use gristmill_proto::v1::data_client::DataClient;
+use gristmill_proto::v1::put_request::Part;
 use tonic::Code;
 use tonic::transport::Channel;
 

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use gristmill::cluster::proto::internal::v1 as wire;
-use gristmill::cluster::proto::internal::v1::workers_client::WorkersClient;
+use gristmill_proto::internal::v1 as wire;
+use gristmill_proto::internal::v1::workers_client::WorkersClient;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tonic::transport::Channel;

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
 
-use gristmill::cluster::proto::v1 as api;
-use gristmill::engine::control::rights::{Principal, Right, Rights, outline, visible};
+use gristmill_cluster::control::rights::{Principal, Right, Rights, outline, visible};
+use gristmill_proto::v1 as api;
 use regex::Regex;
 use serde_json::{Value, json};
 

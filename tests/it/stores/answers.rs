@@ -4,8 +4,8 @@
 use std::io::Write as _;
 use std::sync::{Arc, Mutex};
 
-use gristmill::cluster::store::{Limits, Objects};
-use gristmill::engine::store::{Kind, Store as _, list_all, list_whole};
+use gristmill_cluster::store::{Kind, Store as _, list_all, list_whole};
+use gristmill_server::store::{Limits, Objects};
 
 use super::emulators::Emulator;
 use super::proxy::{self, Fault};

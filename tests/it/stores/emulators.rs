@@ -9,7 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use gristmill::engine::scratch::TempFolder;
+use gristmill_engine::scratch::TempFolder;
 
 use super::google;
 use crate::cluster::api::http_once;

@@ -41,9 +41,9 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use gristmill::cluster::store::{Limits, Objects};
-use gristmill::engine::scratch::Mapping;
-use gristmill::engine::store::{Error, Kind, Meta, Name, Page, Publish, Store, Version, conformance, list_all, read};
+use gristmill_cluster::store::{Error, Kind, Meta, Name, Page, Publish, Store, Version, conformance, list_all, read};
+use gristmill_engine::scratch::Mapping;
+use gristmill_server::store::{Limits, Objects};
 
 use crate::http::Request;
 use crate::process::Process;

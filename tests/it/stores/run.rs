@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use gristmill::engine::store::{Store, list_all};
+use gristmill_cluster::store::{Store, list_all};
 
 use super::emulators::Emulator;
 use super::proxy::{self, Fault};

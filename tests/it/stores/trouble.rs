@@ -5,8 +5,8 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use gristmill::cluster::store::{Limits, Objects};
-use gristmill::engine::store::{Kind, Store};
+use gristmill_cluster::store::{Kind, Store};
+use gristmill_server::store::{Limits, Objects};
 
 use super::proxy::{self, Fault};
 use super::{Emulator, PART, content, kind, limits, name, noise, open};

@@ -3,8 +3,8 @@
 
 use std::time::{Duration, SystemTime};
 
-use gristmill::cluster::proto::prost::Message as _;
-use gristmill::cluster::proto::v1 as api;
+use gristmill_proto::prost::Message as _;
+use gristmill_proto::v1 as api;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 

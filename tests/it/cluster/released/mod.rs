@@ -202,7 +202,7 @@ fn a_checkpoint_of_format_3_gives_the_same_output() {
 #[cfg(all(feature = "parquet", feature = "scripts"))]
 #[test]
 fn a_node_of_format_4_starts_with_its_unfinished_job() {
-    let (_turn, folder) = (gristmill::engine::sync::lock(&TURN), unpacked(&FORMAT_4));
+    let (_turn, folder) = (gristmill_engine::sync::lock(&TURN), unpacked(&FORMAT_4));
     let (_node, at) = started(&FORMAT_4, &folder);
     let by_day = json(&folder, &format!("job show {} {at}", folder.read("by-day.job").trim()));
     assert_eq!((&by_day["bad_records"], &by_day["counters"]["rows:read"]), (&1.into(), &3.into()));
@@ -226,7 +226,7 @@ fn with_python_3_11(mut command: Command) -> Command {
 /// Runs the sample's unfinished job to its end, with a worker of the pool `big` that has these flags too.
 #[cfg(feature = "scripts")]
 fn finish_waiting_job(sample: &Sample, worker_flags: &str) -> Folder {
-    let _turn = gristmill::engine::sync::lock(&TURN);
+    let _turn = gristmill_engine::sync::lock(&TURN);
     let mut folder = unpacked(sample);
     // The job cannot continue until its old worker's lease expires, so use a short lease.
     folder.times = crate::program::BRIEF;
@@ -325,7 +325,7 @@ fn a_table_of_format_5_gets_only_the_new_file() {
 #[cfg(all(feature = "parquet", feature = "scripts"))]
 #[test]
 fn a_node_of_format_5_starts_with_its_table_and_its_role() {
-    let _turn = gristmill::engine::sync::lock(&TURN);
+    let _turn = gristmill_engine::sync::lock(&TURN);
     let folder = unpacked(&FORMAT_5);
     let (_node, at) = started(&FORMAT_5, &folder);
     assert!(out(&folder, &format!("role list {at}")).contains("analyst"));
@@ -364,7 +364,7 @@ fn tables_of_format_6_take_a_new_file_and_a_correction() {
 #[cfg(all(feature = "parquet", feature = "scripts"))]
 #[test]
 fn a_node_of_format_6_starts_with_its_tables() {
-    let _turn = gristmill::engine::sync::lock(&TURN);
+    let _turn = gristmill_engine::sync::lock(&TURN);
     let folder = unpacked(&FORMAT_6);
     let (_node, at) = started(&FORMAT_6, &folder);
     assert!(out(&folder, &format!("job logs 22cf7891352e04f2-294 {at}")).contains("ZeroDivisionError"));
