@@ -9,7 +9,8 @@ use gristmill_proto::v1::{JobSpec, Phase};
 
 use crate::control::state::State;
 use gristmill_engine::error::Error;
-use gristmill_engine::job::{Job, Options};
+use gristmill_engine::job::Options;
+use gristmill_engine::job::tasks::Tasks;
 use gristmill_engine::task::{Object, TaskPlan};
 
 /// Maximum target size of an enlarged task's input, in bytes. Bounds the work that a failed or slow attempt wastes.
@@ -19,7 +20,7 @@ const MAX_FETCHED_BYTES: u64 = 256 << 20;
 
 /// A job with the inputs and options that are needed to divide it into larger tasks.
 pub struct Division<'d> {
-    pub job: &'d dyn Job,
+    pub job: &'d dyn Tasks,
     pub objects: &'d [Object],
     pub options: &'d Options,
 }
@@ -55,7 +56,7 @@ impl Division<'_> {
     /// tasks than that.
     ///
     /// # Errors
-    /// Same as [`Job::divide`].
+    /// Same as [`Tasks::divide`].
     pub fn with_tasks(&self, plan: TaskPlan, tasks: u64) -> Result<TaskPlan, Error> {
         match self.larger(&plan, tasks)? {
             Some(larger) if larger.tasks.len() as u64 == tasks => Ok(larger),

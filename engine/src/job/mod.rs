@@ -3,7 +3,6 @@
 //! shuffle. `audit` finds mistakes in the functions of an app, and `results` compares two outputs.
 
 pub(crate) mod audit;
-mod compat;
 pub(crate) mod local;
 pub(crate) mod map_only;
 pub(crate) mod memory_dataset;
@@ -28,8 +27,6 @@ use crate::row::{NO_ROWS, OutputFormat, Rows};
 use crate::scratch::Scratch;
 use crate::task::{self, MapOutput, MapTask, Object, Objects, PartOutput, ReduceTask, TaskPlan};
 pub use audit::Mistake;
-#[doc(hidden)]
-pub use compat::SoFar;
 use memory_dataset::MemoryDataset;
 use tasks::Tasks;
 
@@ -114,6 +111,14 @@ pub trait Job: Send + Sync {
         None
     }
 
+    /// [`Job::tasks`], for a caller that has already divided a job with steps into its passes.
+    ///
+    /// # Errors
+    /// Fails if the job has no tasks of its own.
+    fn require_tasks(&self) -> Result<&dyn Tasks, Error> {
+        self.tasks().ok_or_else(|| Error::Usage("this job has steps, and no tasks of its own".into()))
+    }
+
     /// The job's steps, if it has some. The caller then runs their passes instead of this job. May run user code.
     ///
     /// # Errors
@@ -190,8 +195,6 @@ pub trait Job: Send + Sync {
     fn shuffle(&self) -> Shuffle {
         Shuffle::Group
     }
-
-    compat::forward_tasks!();
 }
 
 /// The [`Job`] of an app.

@@ -150,7 +150,7 @@ impl Tasks for LookupJob {
                 listing.push(object.clone());
             }
         }
-        let mut plan = self.unloaded.divide(&listing, options, target)?;
+        let mut plan = self.unloaded.require_tasks()?.divide(&listing, options, target)?;
 
         for ranges in &mut plan.tasks {
             for range in ranges.iter_mut() {
@@ -177,7 +177,7 @@ impl Tasks for LookupJob {
         context: &Context<'_>,
     ) -> Result<MapOutput, Error> {
         let (job, ranges) = self.for_task(task, objects, options, context)?;
-        job.map_task(MapTask { ranges: &ranges, ..task }, objects, scratch, options, context)
+        job.require_tasks()?.map_task(MapTask { ranges: &ranges, ..task }, objects, scratch, options, context)
     }
 
     fn part_task(
@@ -189,11 +189,11 @@ impl Tasks for LookupJob {
         context: &Context<'_>,
     ) -> Result<PartOutput, Error> {
         let (job, ranges) = self.for_task(task, objects, options, context)?;
-        job.part_task(MapTask { ranges: &ranges, ..task }, objects, scratch, options, context)
+        job.require_tasks()?.part_task(MapTask { ranges: &ranges, ..task }, objects, scratch, options, context)
     }
 
     fn reads_merged_segments(&self) -> bool {
-        self.unloaded.reads_merged_segments()
+        self.unloaded.tasks().is_some_and(Tasks::reads_merged_segments)
     }
 
     fn reduce_task(
@@ -203,6 +203,6 @@ impl Tasks for LookupJob {
         options: &Options,
         context: &Context<'_>,
     ) -> Result<PartOutput, Error> {
-        self.unloaded.reduce_task(task, scratch, options, context)
+        self.unloaded.require_tasks()?.reduce_task(task, scratch, options, context)
     }
 }

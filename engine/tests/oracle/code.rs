@@ -249,8 +249,9 @@ fn a_map_task_can_have_a_number_of_lines() {
     assert!(refused.to_string().contains("cannot be divided by lines"), "{refused}");
     let options = world.options(Shape::parts(1), Run::PLAIN);
     let contents = [("a", "a\r\nb\nc\rd\n\ne"), ("b", ""), ("c", "f\r")].map(|(name, text)| (name.into(), text.into()));
-    let mut plan = job.divide(&[], &options, 1).unwrap();
-    plan.divide_by_lines(&contents, job.lines_per_task().unwrap(), &options).unwrap();
+    let tasks = job.require_tasks().unwrap();
+    let mut plan = tasks.divide(&[], &options, 1).unwrap();
+    plan.divide_by_lines(&contents, tasks.lines_per_task().unwrap(), &options).unwrap();
     let ranges: Vec<_> = plan.tasks.concat().iter().map(|range| (range.object, range.start, range.end)).collect();
     assert_eq!(ranges, [(0, 0, 5), (0, 5, 9), (0, 9, 11), (2, 0, 2)]);
 }

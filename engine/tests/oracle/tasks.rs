@@ -60,7 +60,7 @@ fn merged(segments: Vec<Segment>) -> Vec<Segment> {
 /// A job that is run in tasks.
 struct Tasks<'w> {
     world: &'w World,
-    job: &'w dyn Job,
+    job: &'w dyn gristmill_engine::job::tasks::Tasks,
     listing: Vec<Object>,
     stored: Stored,
     scratch: Memory,
@@ -79,6 +79,7 @@ impl<'w> Tasks<'w> {
         let listing: Vec<Object> = inputs.iter().map(object).collect();
         let stored = Stored(inputs.iter().map(|i| Arc::new(std::fs::read(&i.path).unwrap())).collect());
         let options = options(world, shape, run);
+        let job = job.require_tasks()?;
         let plan = job.divide(&listing, &options, target)?;
         let remote = Remote::new(&stored.0);
         let objects: &dyn Objects = if run.threads > 1 { &remote } else { &stored };
@@ -218,7 +219,10 @@ pub fn map_only(world: &World, job: &dyn Job, run: Run) -> Vec<Vec<u8>> {
     let tasks = Tasks::new(world, job, Shape::parts(1), run, 1 << 20).unwrap();
     for number in 0..tasks.plan.tasks.len() {
         let part = tasks.with(run, &AtomicBool::new(false), |options, context| {
-            job.part_task(tasks.map_task(number, "part"), &tasks.stored, &tasks.scratch(), options, context).unwrap()
+            tasks
+                .job
+                .part_task(tasks.map_task(number, "part"), &tasks.stored, &tasks.scratch(), options, context)
+                .unwrap()
         });
         let bytes = tasks.scratch.map("part").unwrap().bytes().to_vec();
         let records = bytes.iter().filter(|byte| **byte == b'\n').count() as u64;
@@ -343,7 +347,7 @@ fn tasks_can_be_stopped_and_report_where_an_app_panicked() {
     let tasks = Tasks::new(&world, &job, Shape::parts(1), Run::PLAIN, 1 << 20).unwrap();
     let stop = AtomicBool::new(true);
     let stopped = tasks.with(Run::PLAIN, &stop, |options, context| {
-        job.map_task(tasks.map_task(0, "map"), &tasks.stored, &tasks.scratch(), options, context)
+        tasks.job.map_task(tasks.map_task(0, "map"), &tasks.stored, &tasks.scratch(), options, context)
     });
     assert!(matches!(stopped, Err(Error::Interrupted)) && stop.load(Ordering::Relaxed));
     let error = tasks.map(0, "map", Run::PLAIN).unwrap_err().to_string();

@@ -134,16 +134,17 @@ impl<E: MasterEnv> Operations<E> {
         let data_bytes = 0;
         let divided = self.env.offload(data_bytes, move |_| {
             let app_job = env.apps().job(&app.name, &app.arguments, Files::Elsewhere).map_err(bad_arguments)?;
-            let mut divided = app_job.divide(&listing, &planning, target).map_err(indivisible)?;
+            let tasks = app_job.require_tasks().map_err(indivisible)?;
+            let mut divided = tasks.divide(&listing, &planning, target).map_err(indivisible)?;
             if let Some(slots) = slots {
-                let division = Division { job: &*app_job, objects: &listing, options: &planning };
+                let division = Division { job: tasks, objects: &listing, options: &planning };
                 divided = division.for_slots(divided, slots, is_fetched).map_err(indivisible)?;
             }
 
             if env.apps().is_build(&app.build) {
                 divided.share_tasks(target);
             }
-            Ok((divided, app_job.lines_per_task()))
+            Ok((divided, tasks.lines_per_task()))
         });
 
         let panicked = || {

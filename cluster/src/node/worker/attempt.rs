@@ -276,7 +276,7 @@ impl<E: Env> Inner<E> {
 
         let parts = assignment.reduces;
         let engine_inputs = inputs.clone();
-        let survey = Arc::new(move || job.survey(&plan.listing, parts, &engine_inputs, &options));
+        let survey = Arc::new(move || job.require_tasks()?.survey(&plan.listing, parts, &engine_inputs, &options));
         let keys = loop {
             let survey = survey.clone();
             let data_bytes = 0;
@@ -360,7 +360,8 @@ impl<E: Env> Inner<E> {
 
         // A job that folds to few keys gets few, large tasks (see `task_size`), so other slots may have nothing to run.
         // Let this task use the cores of idle slots.
-        let borrows_cores = job.folds_to_few_keys() && bytes > knob!(TASK_BYTES, input / 16);
+        let folds_to_few_keys = job.require_tasks().map_err(engine_failure)?.folds_to_few_keys();
+        let borrows_cores = folds_to_few_keys && bytes > knob!(TASK_BYTES, input / 16);
         let engine_inputs = inputs.clone();
         let work = Arc::new(move |exec: &dyn Exec| {
             let which = TaskInfo { job: &job_name, number, attempt: attempt_number, maps, reduces: parts, keep: false };
@@ -370,12 +371,13 @@ impl<E: Env> Inner<E> {
             let min_memory = options.memory.min(MIN_MEMORY);
             let memory = options.memory.saturating_sub(engine_inputs.memory()).max(min_memory);
             let options = Options { memory, ..options.clone() };
+            let tasks = job.require_tasks()?;
             match parts {
                 0 if task.inputs.is_empty() => {
                     gristmill_engine::task::empty_part((which.number, &file), &scratch, &options).map(MapResult::Part)
                 }
-                0 => job.part_task(task, &engine_inputs, &scratch, &options, &context).map(MapResult::Part),
-                _ => job.map_task(task, &engine_inputs, &scratch, &options, &context).and_then(|output| {
+                0 => tasks.part_task(task, &engine_inputs, &scratch, &options, &context).map(MapResult::Part),
+                _ => tasks.map_task(task, &engine_inputs, &scratch, &options, &context).and_then(|output| {
                     shuffle::append_index(&*scratch, &file, &output.segments)?;
                     Ok(MapResult::Segments(output))
                 }),
@@ -472,7 +474,8 @@ impl<E: Env> Inner<E> {
         let segments = if reduce.from_manifest {
             self.unless_stopped(controls, self.gather_stored(task, &plan.file, controls)).await??
         } else {
-            let gathering = self.gather(assignment, task, &plan.indexes, job.reads_merged_segments(), controls);
+            let may_merge = job.require_tasks().map_err(engine_failure)?.reads_merged_segments();
+            let gathering = self.gather(assignment, task, &plan.indexes, may_merge, controls);
             self.unless_stopped(controls, gathering).await??
         };
         let fetched_after_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
@@ -492,11 +495,12 @@ impl<E: Env> Inner<E> {
         let attempt_number = user_attempt_number(task);
 
         let reducing = self.env.offload(bytes, move |exec| {
-            let extras = if part == 0 { job.extra_files(&plan.names) } else { Vec::new() };
+            let tasks = job.require_tasks()?;
+            let extras = if part == 0 { tasks.extra_files(&plan.names) } else { Vec::new() };
             let which = TaskInfo { job: &job_name, number: part, attempt: attempt_number, maps, reduces, keep: false };
             let task = ReduceTask { which, inputs: &plan.names, part, segments, file: &part_file };
             let context = Context { exec, observer: &meter, stop: &stop };
-            job.reduce_task(task, &scratch, &options, &context).map(|output| (output, extras))
+            tasks.reduce_task(task, &scratch, &options, &context).map(|output| (output, extras))
         });
 
         let reduced = self.reporting_fetched(reducing).await.ok_or_else(panicked)?;

@@ -191,15 +191,16 @@ impl<'a> LocalRerun<'a> {
             object.detect_stream(&head, &options);
         }
 
-        let mut plan = job.divide(&listing, &options, task_bytes)?;
-        if let Some(lines) = job.lines_per_task() {
+        let tasks = job.require_tasks()?;
+        let mut plan = tasks.divide(&listing, &options, task_bytes)?;
+        if let Some(lines) = tasks.lines_per_task() {
             plan.divide_by_lines(&contents(&channel, &listing)?, lines, &options)?;
         }
 
         let maps = total_tasks(status.maps.as_ref());
         let parts = total_tasks(status.reduces.as_ref());
         if spec.map_task_bytes == 0 {
-            plan = Division { job: &*job, objects: &listing, options: &options }.with_tasks(plan, maps.into())?;
+            plan = Division { job: tasks, objects: &listing, options: &options }.with_tasks(plan, maps.into())?;
         }
 
         // If the number of tasks differs, the cluster may have packed small files into shared tasks, so do the same.
@@ -363,8 +364,9 @@ impl<'a> LocalRerun<'a> {
             let splitters = self.boundaries(&inputs)?;
             let task = MapTask { splitters: &splitters, ..task };
             let scratch = self.scratch();
-            let output =
-                self.with_context(&name, |context| self.job.map_task(task, &inputs, &scratch, &self.options, context))?;
+            let output = self.with_context(&name, |context| {
+                self.job.require_tasks()?.map_task(task, &inputs, &scratch, &self.options, context)
+            })?;
             self.log(&format!("{name} succeeds here: {}", sizes::counted(output.emitted, "pair")));
             return Ok(());
         }
@@ -373,8 +375,9 @@ impl<'a> LocalRerun<'a> {
         task.parts = 0;
         task.which.reduces = 0;
         let scratch = self.scratch();
-        let output =
-            self.with_context(&name, |context| self.job.part_task(task, &inputs, &scratch, &self.options, context))?;
+        let output = self.with_context(&name, |context| {
+            self.job.require_tasks()?.part_task(task, &inputs, &scratch, &self.options, context)
+        })?;
         self.print(&name, &output)
     }
 
@@ -384,7 +387,7 @@ impl<'a> LocalRerun<'a> {
         if !self.plan.survey {
             return Ok(Vec::new());
         }
-        Ok(self.job.survey(&self.listing, self.plan.parts, inputs, &self.options)?)
+        Ok(self.job.require_tasks()?.survey(&self.listing, self.plan.parts, inputs, &self.options)?)
     }
 
     /// Runs all map tasks, then one reduce task.
@@ -405,8 +408,9 @@ impl<'a> LocalRerun<'a> {
             let name = format!("map {number}");
             let file = format!("map-{number:05}");
             let task = self.map_task(number, &file, &splitters);
-            let output =
-                self.with_context(&name, |context| self.job.map_task(task, &inputs, &scratch, &self.options, context))?;
+            let output = self.with_context(&name, |context| {
+                self.job.require_tasks()?.map_task(task, &inputs, &scratch, &self.options, context)
+            })?;
             let slot = &output.segments[part as usize];
             let mapping = scratch.map(&file).map_err(Error::from)?;
             let bytes = Slice::new(mapping, slot.offset, slot.len)
@@ -416,8 +420,9 @@ impl<'a> LocalRerun<'a> {
 
         let task = ReduceTask { which: self.task_info(part), inputs: &names, part, segments, file: "part" };
         let name = format!("reduce {part}");
-        let output =
-            self.with_context(&name, |context| self.job.reduce_task(task, &scratch, &self.options, context))?;
+        let output = self.with_context(&name, |context| {
+            self.job.require_tasks()?.reduce_task(task, &scratch, &self.options, context)
+        })?;
         self.print(&name, &output)
     }
 
