@@ -469,7 +469,7 @@ impl Observer for UserCodeRun<'_> {
 /// The key of the last line that a reducer has read from, given that it has read `offset` bytes. The key is shortened
 /// for an error message.
 fn key_before(input: &Spool, text: &Text, offset: u64) -> Result<Option<String>, Error> {
-    let PairSeparator(between) = &text.between;
+    let PairSeparator(between) = &text.pair_separator;
     let fields = match between {
         Some(separator) => Fields { separator: separator.clone(), keys: text.mapped.keys },
         None => Fields { keys: 0, ..Fields::default() },

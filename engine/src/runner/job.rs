@@ -348,7 +348,8 @@ impl RunnerJob {
     }
 
     /// Whether [`TaskPlan::share_tasks`] has merged tasks of this job. This is inferred from the number of map tasks:
-    /// without merging, there is at least one per input, or none at all if the job only reduces.
+    /// without merging, there is at least one per input, or none at all if the job only reduces. A stored plan does not
+    /// say so itself.
     fn shares_tasks(&self, task_info: TaskInfo<'_>, inputs: usize) -> bool {
         self.may_share_tasks() && (1..inputs).contains(&(task_info.maps as usize))
     }
@@ -360,7 +361,7 @@ impl RunnerJob {
                 let combines = self.runner.has(Stage::Combine);
                 let fields = if combines { &text.reduced } else { &text.mapped };
                 let after_sort = match self.reduces {
-                    Reduces::Code => AfterSort::Script(text.between.clone()),
+                    Reduces::Code => AfterSort::Script(text.pair_separator.clone()),
                     _ => AfterSort::Output(text.written.clone()),
                 };
                 ShuffleApp::of_text(text.clone(), fields.clone(), after_sort, parts, combines)

@@ -14,7 +14,7 @@ use super::code::{PerPart, RunPart, UserCodeRun, resolve_failure, stash_failure,
 use super::packed::{pack, whole_records};
 use super::processed::Processed;
 use super::slices::{self, Mapping, Slice};
-use super::splits::{At, Block, Give, Rows, Splits, TakeAt, TakeBlock, fed_text, offset_of, raw_record};
+use super::splits::{At, Block, Give, Rows, Splits, TakeAt, TakeBlock, feed_text, offset_of, raw_record};
 use super::text::{AfterSort, Shape, ShuffleApp, Text, whole_lines};
 use super::{Attempt, BATCHES, BadRecord, Counters, RangeRequest, SplitOf, Stage, open_files, ties};
 use super::{FileEnd, traced};
@@ -493,7 +493,7 @@ impl<'m> Mapped<'m> {
 
             let take = &mut |position, bytes: &[u8]| take(position, Block::Bytes(bytes));
             match (&self.code.job.shape, chunk.format()) {
-                (Shape::Text(text), _) => fed_text(&text.fed, chunk, &mut encoded, take),
+                (Shape::Text(text), _) => feed_text(&text.mapper_input, chunk, &mut encoded, take),
                 (Shape::Packed, _) if self.code.job.reads_raw => {
                     is_empty = false;
                     raw_record(chunk, tag, take)
@@ -555,7 +555,7 @@ impl<'m> Mapped<'m> {
 
     /// The app that groups a mapper's lines for a combiner.
     fn mapped_pairs(&self, text: &Arc<Text>) -> ShuffleApp {
-        let after_sort = AfterSort::Script(text.between.clone());
+        let after_sort = AfterSort::Script(text.pair_separator.clone());
         let is_packed = false;
         ShuffleApp::of_text(text.clone(), text.mapped.clone(), after_sort, self.code.task_info.reduces, is_packed)
     }

@@ -242,8 +242,8 @@ impl Rows {
 
 /// Passes the records of a chunk to `take` as lines, which mappers of text read. A record that contains line feeds
 /// becomes several lines. A whole file is passed on unchanged.
-pub(super) fn fed_text(
-    fed: &MapperInput,
+pub(super) fn feed_text(
+    mapper_input: &MapperInput,
     chunk: &Chunk<'_>,
     buffer: &mut Vec<u8>,
     take: &mut TakeAt<'_>,
@@ -256,7 +256,7 @@ pub(super) fn fed_text(
         return take(position_at(chunk.offset()), bytes);
     }
 
-    let wants_plain_lines = is_lines && *fed == MapperInput::Lines;
+    let wants_plain_lines = is_lines && *mapper_input == MapperInput::Lines;
     let has_no_carriage_return = || memchr::memchr(b'\r', bytes).is_none();
     if wants_plain_lines && has_no_carriage_return() {
         take(position_at(chunk.offset()), bytes)?;
@@ -270,7 +270,7 @@ pub(super) fn fed_text(
 
     let mut taken = Ok(());
     let add = |record: &[u8]| {
-        fed.line(record, offset_of(record, chunk), buffer);
+        mapper_input.line(record, offset_of(record, chunk), buffer);
         if buffer.len() >= BLOCK {
             if taken.is_ok() {
                 taken = take(position_at(chunk.offset()), buffer);

@@ -117,13 +117,13 @@ impl Written {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Text {
     /// The form in which mappers read the input.
-    pub fed: MapperInput,
+    pub mapper_input: MapperInput,
     /// Format of the input's records, unless the user sets one. Mappers read a line feed after each record.
     pub records: Format,
     /// Separator and number of key fields in the lines of mappers.
     pub mapped: Fields,
     /// The separator between key and value for reducers and combiners.
-    pub between: PairSeparator,
+    pub pair_separator: PairSeparator,
     /// Separator and number of key fields in the lines of reducers and combiners.
     pub reduced: Fields,
     /// Format of the output's lines.

@@ -236,7 +236,7 @@ fn a_map_task_can_have_a_number_of_lines() {
     let mut job = joined(Division { lines: Some(2), ..Division::default() });
     let out = |job: &RunnerJob| String::from_utf8(world.stream(job, Shape::parts(1), Run::PLAIN).1).unwrap();
     assert_eq!(out(&job), "a|b|\t\nc|d|\t\n|e|\t\nf|\t\ng|h|\t\n");
-    job.shape = Records::Text(Arc::new(Text { fed: MapperInput::Offsets(b":".to_vec()), ..Text::default() }));
+    job.shape = Records::Text(Arc::new(Text { mapper_input: MapperInput::Offsets(b":".to_vec()), ..Text::default() }));
     let offsets = "0:a|6:b|\t\n8:c|10:d|\t\n12:|13:e|\t\n0:f|\t\n0:g|2:h|\t\n";
     assert_eq!(out(&job), offsets);
     world.remote = true;

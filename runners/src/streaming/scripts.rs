@@ -335,7 +335,7 @@ impl Runner for Scripts {
             None => return Err(failed("the job has no script for this stage".into()).into()),
             Some(Code::Aggregate) => {
                 let combines = attempt.stage == Stage::Combine;
-                let PairSeparator(separator) = &self.text.between;
+                let PairSeparator(separator) = &self.text.pair_separator;
                 let input_separator = separator.as_deref().unwrap_or_default();
                 return Ok(Box::new(Aggregate::new(input_separator, &self.text.reduced.separator, combines)));
             }

@@ -173,7 +173,7 @@ impl Settings {
     }
 
     /// The form in which mappers read the input.
-    fn fed(&self, classes: &Classes<'_>) -> Result<MapperInput, String> {
+    fn mapper_input(&self, classes: &Classes<'_>) -> Result<MapperInput, String> {
         let format = self.input_format(classes);
         let key_only = self.key_only("stream.map.input", classes)?;
         let between = self.separator("stream.map.input.field.separator");
@@ -225,13 +225,13 @@ impl Settings {
         let key_separator = self.separator("mapreduce.map.output.key.field.separator");
 
         Ok(Text {
-            fed: self.fed(classes)?,
+            mapper_input: self.mapper_input(classes)?,
             records: match classes.reader {
                 Some(reader) => Format::Marked(reader::marks(reader)?),
                 None => delimiter.map_or(Format::Lines, Format::Delimited),
             },
             mapped: fields(maps_only_keys, "stream.map.output.field.separator", "stream.num.map.output.key.fields")?,
-            between: PairSeparator(if key_only("stream.reduce.input")? { None } else { Some(between) }),
+            pair_separator: PairSeparator(if key_only("stream.reduce.input")? { None } else { Some(between) }),
             // These fields also parse the output of combiners. That output has values unless both the mappers and the
             // reducers write only keys.
             reduced: fields(
@@ -394,7 +394,7 @@ mod tests {
                 .map(|side| format!("{side}=keyonlytext"));
         assert_eq!(text(&[]), text(&["stream.map.output=text"]));
         assert_eq!(text(&[&map_out]).mapped.keys, 0);
-        assert_eq!(text(&[&reduce_in]).between, PairSeparator(None));
+        assert_eq!(text(&[&reduce_in]).pair_separator, PairSeparator(None));
         let reduces = |define: &str, reduces| {
             settings(&[define]).text(&Classes { reduces, ..Classes::default() }).unwrap().written.key_only
         };
@@ -406,11 +406,11 @@ mod tests {
         ];
         assert_eq!(written, [true, false, false, true]);
         let pairs = "mapred.input.format.class=KeyValueTextInputFormat";
-        assert!(matches!(text(&[pairs, &map_in]).fed, MapperInput::Pairs { read: PairFields::Key, .. }));
+        assert!(matches!(text(&[pairs, &map_in]).mapper_input, MapperInput::Pairs { read: PairFields::Key, .. }));
         let aliases = Classes { io: Some("keyOnlyText"), reduces: true, ..Classes::default() };
         let aliases = settings(&["stream.reduce.input=text"]).text(&aliases).unwrap();
         assert_eq!(
-            (aliases.mapped.keys, aliases.between, aliases.reduced.keys, aliases.written.key_only),
+            (aliases.mapped.keys, aliases.pair_separator, aliases.reduced.keys, aliases.written.key_only),
             (0, PairSeparator(None), 0, true)
         );
         assert!(settings(&["stream.map.output=typedbytes"]).text(&Classes::default()).is_err());
@@ -418,15 +418,16 @@ mod tests {
 
     #[test]
     fn mappers_read_offsets_unless_they_are_ignored() {
-        let fed = |format: &str, more: &str| text(&[&format!("mapred.input.format.class={format}"), more]).fed;
+        let mapper_input =
+            |format: &str, more: &str| text(&[&format!("mapred.input.format.class={format}"), more]).mapper_input;
         let offsets = MapperInput::Offsets(b"\t".to_vec());
-        assert_eq!(fed("TextInputFormat", "x=y"), MapperInput::Lines);
-        assert_eq!(fed("TextInputFormat", "stream.map.input.ignoreKey=false"), offsets);
+        assert_eq!(mapper_input("TextInputFormat", "x=y"), MapperInput::Lines);
+        assert_eq!(mapper_input("TextInputFormat", "stream.map.input.ignoreKey=false"), offsets);
         for format in ["NLineInputFormat", "org.apache.hadoop.mapred.lib.CombineTextInputFormat"] {
-            assert_eq!(fed(format, "x=y"), offsets);
-            assert_eq!(fed(format, "stream.map.input.ignoreKey=true"), MapperInput::Lines);
+            assert_eq!(mapper_input(format, "x=y"), offsets);
+            assert_eq!(mapper_input(format, "stream.map.input.ignoreKey=true"), MapperInput::Lines);
         }
-        let value = fed("KeyValueTextInputFormat", "stream.map.input.ignoreKey=true");
+        let value = mapper_input("KeyValueTextInputFormat", "stream.map.input.ignoreKey=true");
         assert!(matches!(value, MapperInput::Pairs { read: PairFields::Value, .. }));
         assert_eq!(text(&["stream.num.map.output.key.fields=0"]).mapped.keys, 1);
     }

@@ -231,7 +231,7 @@ impl Varied {
         let all_lines = 0..usize::MAX;
 
         // A combiner can read its own output only if its input and output separators are equal.
-        let PairSeparator(input_separator) = &text.between;
+        let PairSeparator(input_separator) = &text.pair_separator;
         let reads_own_output = input_separator.as_ref() == Some(&text.reduced.separator);
         match (attempt.stage, run.variation.combining) {
             (Stage::Combine, Combining::Apart) if groups.iter().any(|group| group.len() > 1) => {
@@ -284,7 +284,7 @@ impl Varied {
 
 /// The key of a line for a combiner or a reducer.
 fn key<'l>(line: &'l [u8], text: &Text) -> &'l [u8] {
-    let PairSeparator(Some(separator)) = &text.between else { return line };
+    let PairSeparator(Some(separator)) = &text.pair_separator else { return line };
     let fields = [&text.mapped, &text.reduced].into_iter().filter(|fields| fields.separator == *separator);
     let separators_in_key = fields.map(|fields| fields.keys.saturating_sub(1)).max().unwrap_or(0);
 
