@@ -10,7 +10,6 @@ pub mod master;
 mod masters;
 mod objects;
 mod outage;
-pub mod parts;
 mod paths;
 pub mod pods;
 pub mod point;

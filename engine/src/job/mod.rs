@@ -1,12 +1,13 @@
 //! The interface for running jobs: the trait [`Job`], which erases the type of the app. [`tasks`] has the interface
 //! that a cluster needs. `local` runs an app on this machine, and `map_only` is the job of native code without a
-//! shuffle. `audit` finds mistakes in the functions of an app, and `results` compares two outputs.
+//! shuffle. `audit` finds mistakes in the functions of an app, and `results` compares two outputs. [`parts`] refuses a
+//! number of parts that the app would override.
 
 pub(crate) mod audit;
 pub(crate) mod local;
 pub(crate) mod map_only;
 pub(crate) mod memory_dataset;
-#[doc(hidden)]
+pub mod parts;
 pub mod results;
 pub mod sharing;
 pub mod tasks;
@@ -186,7 +187,6 @@ pub trait Job: Send + Sync {
 
     /// Applies these row settings to the job of an app. Returns the new job and the names of the app's columns, or
     /// `None` for other kinds of jobs.
-    #[doc(hidden)]
     fn with_rows(self: Box<Self>, _: Rows) -> Option<(Box<dyn Job>, &'static [&'static str])> {
         None
     }

@@ -7,9 +7,9 @@ use std::str::FromStr;
 
 use gristmill_cluster::control::limits;
 use gristmill_cluster::node;
-use gristmill_cluster::node::parts::{self, Overridden, TRIAL_BYTES, trial_plan};
 use gristmill_engine::app::Format;
 use gristmill_engine::codec::charset::Encoding;
+use gristmill_engine::job::parts::{self, Overridden, TRIAL_BYTES, trial_plan};
 use gristmill_engine::job::{Job, Options};
 use gristmill_engine::task::Object;
 use gristmill_engine::task::plan::{MAX_TASKS, TASK_BYTES};

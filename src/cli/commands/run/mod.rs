@@ -19,7 +19,7 @@ use std::time::Instant;
 use clap::{ArgMatches, FromArgMatches};
 use gristmill_engine::exec::Threads;
 use gristmill_engine::input::{Input, Listing};
-use gristmill_engine::job::{Context, Job, Observer, Options, Report, Target};
+use gristmill_engine::job::{Context, Job, Observer, Options, Report, Target, parts};
 use gristmill_engine::mem::limit;
 use gristmill_engine::output::commit;
 use gristmill_engine::output::table::{self, Care};
@@ -77,8 +77,7 @@ impl UnlistedJob {
         flags.check(request.keep.is_some())?;
         crate::cli::across_rows::check_app(&flags.table, entry.name())?;
         let job = entry.job(matches, Files::Here)?;
-        #[cfg(feature = "cluster")]
-        gristmill_cluster::node::parts::check(&*job, flags.reducers).map_err(|e| Failure::Usage(e.to_string()))?;
+        parts::check(&*job, flags.reducers).map_err(|e| Failure::Usage(e.to_string()))?;
         Ok(Self {
             app: entry.name().into(),
             flags,

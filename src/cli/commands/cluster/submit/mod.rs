@@ -17,7 +17,7 @@ use gristmill_cluster::control::passes::Steps;
 use gristmill_cluster::node;
 use gristmill_engine::app::Format;
 use gristmill_engine::codec::charset::Encoding;
-use gristmill_engine::job::MAX_PARTS;
+use gristmill_engine::job::{MAX_PARTS, parts};
 use gristmill_engine::output::table::{Changed, Choices, Dropped};
 use gristmill_engine::registry::{Entry, Files};
 use gristmill_engine::steps::flags::Request;
@@ -285,7 +285,7 @@ fn spec(
     run_flags::check(matches)?;
     flags.table.check(flags.overwrite)?;
     let job = entry.job(matches, if pushed.is_some() { Files::Elsewhere } else { Files::Here })?;
-    node::parts::check(&*job, flags.reducers).map_err(|e| Failure::Usage(e.to_string()))?;
+    parts::check(&*job, flags.reducers).map_err(|e| Failure::Usage(e.to_string()))?;
     for note in &job.notes() {
         reporting.note(note);
     }

@@ -1,8 +1,8 @@
 //! Finds out whether a job writes the number of parts that its user asks for. An app or its flags may set another.
 
-use gristmill_engine::job::{Job, Options};
-use gristmill_engine::task::plan::TASK_BYTES;
-use gristmill_engine::task::{Object, TaskPlan};
+use super::{Job, Options};
+use crate::task::plan::TASK_BYTES;
+use crate::task::{Object, TaskPlan};
 
 /// Length of the made-up input whose plans show which settings an app follows. It fills many tasks of the default size.
 pub const TRIAL_BYTES: u64 = 4_000_000_000;
