@@ -7,18 +7,18 @@ use datasets::{cities, pagerank, word_count};
 use gristmill_sim::{Fault, Target, Test};
 use proptest::prelude::*;
 
-const TEXT: &str = "the mill grinds corn\nand the miller sleeps\nwhile the water turns the wheel\n";
 const USERS: &str = "name,city\nann,Oslo\nbob,Lima\ncy,Oslo\n";
 const ORDERS: &str = r#"{"user": "ann", "cents": 250}
 {"user": "bob", "cents": 100}
 {"user": "cy", "cents": 5}
 "#;
 
-#[test]
 #[ignore = "slow"]
-fn the_word_count_survives_a_bad_day() {
-    let counts = Test::new(word_count("text")).input("text", TEXT).seeds(0..200).check();
-    assert!(counts.contains(&"the\t4".to_string()));
+#[test]
+fn survives_a_bad_day() {
+    let test = Test::new(word_count("text")).input("text", "to be or\nnot to be\n");
+    assert_eq!(test.clone().seeds(0..200).check(), ["be\t2", "not\t1", "or\t1", "to\t2"]);
+    test.seeds(0..10).in_step(1, Fault::kill(Target::Leader)).check();
 }
 
 #[test]

@@ -2,11 +2,12 @@
 //! to bottom, in a new folder with a copy of `examples`. The module `kubernetes` runs those of `k8s/*.md`.
 //!
 //! `page` reads the blocks of a page and explains how to mark them, `shell` runs commands, and `compare` compares their
-//! output with the page. `links` checks the links between pages.
+//! output with the page. `links` checks the links between pages, and `rust` their blocks of Rust.
 
 mod compare;
 mod links;
 mod page;
+mod rust;
 mod shell;
 
 use std::fs;
@@ -58,6 +59,9 @@ pub(crate) fn follow_in(shell: &mut Shell, text: &str) -> Result<(), String> {
             Step::Needs(tool) if is_installed(&tool) => {}
             Step::Needs(tool) => return Err(format!("{line}: install {tool}")),
             Step::File { name, text } => shell.save(&name, &text),
+            Step::Compile { source, text } => {
+                rust::check_excerpt(&source, &text).map_err(|why| format!("{line}: {why}"))?;
+            }
             Step::Run(example) => {
                 let checked = shell.run(&example.command).and_then(|ended| compare::check(&example, &ended));
                 checked.map_err(|why| format!("{line}: {}\n{why}\n{}", example.command, shell.logs()))?;
@@ -121,6 +125,8 @@ fn wrong_examples_are_found() {
         ("```\necho a\n```", "1: this block is not run"),
         ("text\n```yaml\na: b\n```", "2: this block is not run"),
         ("<!-- not run: -->\n```sh\ntrue\n```", "2: unknown mark"),
+        ("<!-- not run: Rust -->\n```rust\nf();\n```", "2: this block is not compiled"),
+        ("<!-- compiled in: src/main.rs -->\n```rust\nfn main()\n\nf();\n```", "2: src/main.rs lacks:\nf();"),
         ("```sh\ntrue", "1: this block does not end"),
         ("```console\na\n```", "2: output without a command"),
         ("```sh\ntrue\nfalse | cat\n```", "3: false | cat\nthe exit code is 1"),

@@ -2,12 +2,13 @@
 //!
 //! An `sh` block has commands, which must succeed. A `console` block has commands after `$ `, each
 //! followed by its output. A command continues after a line that ends in `\` or `|`.
-//! `python/tests/test_manual.py` runs the `pycon` blocks. Any other block needs one of the first two
+//! `python/tests/test_manual.py` runs the `pycon` blocks. Any other block needs one of the first three
 //! marks below. A mark is an HTML comment on the line before the block:
 //!
 //! | mark | effect |
 //! |---|---|
-//! | `not run: REASON` | the block is skipped |
+//! | `not run: REASON` | the block is skipped; refused for Rust |
+//! | `compiled in: PATH` | this source file must contain each paragraph of the block |
 //! | `file: NAME` | the block is saved as this file |
 //! | `needs: TOOL…` | the page belongs to an ignored test, which needs these programs |
 //! | `fails with: CODE` | the commands must end with this exit code |
@@ -16,6 +17,7 @@
 pub(super) enum Step {
     Needs(String),
     File { name: String, text: String },
+    Compile { source: String, text: String },
     Run(Example),
 }
 
@@ -43,13 +45,18 @@ pub(super) fn steps(page: &str) -> Result<Vec<(usize, Step)>, String> {
             }
         }
         let mark = previous.strip_prefix("<!-- ").and_then(|rest| rest.strip_suffix(" -->"));
+        let text: String = body.iter().flat_map(|(_, line)| [*line, "\n"]).collect();
         let mut code = 0;
         match mark.map(|mark| mark.split_once(": ").unwrap_or_default()) {
             None if language == "pycon" => continue,
             None => {}
+            Some(("not run", _)) if language == "rust" => return Err(format!("{number}: this block is not compiled")),
             Some(("not run", _)) => continue,
+            Some(("compiled in", source)) => {
+                steps.push((number, Step::Compile { source: source.into(), text }));
+                continue;
+            }
             Some(("file", name)) => {
-                let text = body.iter().flat_map(|(_, line)| [*line, "\n"]).collect();
                 steps.push((number, Step::File { name: name.into(), text }));
                 continue;
             }
