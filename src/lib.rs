@@ -50,8 +50,10 @@
 //! ```
 //!
 //! `examples/wordfreq` is such a crate, with its test. To add your apps to the built-in ones, write
-//! `gristmill::main(gristmill::apps::all().into_iter().chain([…]))`. To run an app without a command line, use
-//! [`engine::job`].
+//! `gristmill::main(gristmill::apps::all().into_iter().chain([…]))`.
+//!
+//! This crate lists its whole interface. The crates that it is built from, such as `gristmill-engine`, have no stable
+//! interface.
 
 // Only `cli::output::closed_stdout` may use unsafe code.
 #![deny(unsafe_code)]
@@ -61,33 +63,74 @@ mod cli;
 #[cfg(feature = "cluster")]
 pub mod client;
 
-/// Everything below the command line. [`job`](engine::job) runs jobs without one.
-pub mod engine {
-    #[cfg(feature = "cluster")]
-    #[doc(hidden)]
-    pub use gristmill_cluster::{auth, control, node, store};
-    pub use gristmill_engine::*;
-
-    /// Single tasks of a cluster's job.
-    #[cfg(feature = "cluster")]
-    pub mod task {
-        #[doc(hidden)]
-        pub use gristmill_cluster::publish;
-        pub use gristmill_engine::task::*;
-    }
-}
-
 pub use clap;
 pub use gristmill_engine::app::{
-    App, ByteSet, Bytes, Chunk, Emit, Fixed, Format, InputId, Output, Shuffle, Value, Values,
+    App, ByteSet, Bytes, Chunk, Emit, Fixed, Format, InputId, Output, Records, Shuffle, Value, Values, ValuesIter,
 };
 pub use gristmill_engine::dataset::{Dataset, read_csv, read_json, read_parquet, read_text};
 pub use gristmill_engine::error::Error;
 pub use gristmill_engine::registry::Entry;
-pub use gristmill_engine::{apps, chain, dataset};
-#[cfg(feature = "cluster")]
-#[doc(hidden)]
-pub use gristmill_server as cluster;
+
+/// The built-in apps.
+pub mod apps {
+    pub use gristmill_engine::apps::all;
+}
+
+/// Jobs of several steps over keys of bytes. A program builds a [`Chain`](chain::Chain) from typed functions, and
+/// registers it as one app with [`Entry::chain`].
+///
+/// ```
+/// use gristmill::Bytes;
+/// use gristmill::chain::{Chain, Pairs};
+///
+/// /// For each number of occurrences, how many words have it.
+/// fn spectrum(chain: &mut Chain) {
+///     let text = chain.input("text");
+///     let words = text.map(|chunk, out: &mut Pairs<u64>| chunk.words(|word| out.emit(word, 1)));
+///     let counts = chain.fold("counts", words, |sum, n| *sum += n, |word, n, out: &mut Pairs<Bytes>| {
+///         out.emit(n.to_string().as_bytes(), word);
+///     });
+///     chain.reduce("spectrum", counts, |n, words, out: &mut Pairs<u64>| out.emit(n, words.len() as u64));
+/// }
+/// # spectrum(&mut Chain::default());
+/// ```
+pub mod chain {
+    pub use gristmill_engine::chain::{Chain, Dataset, Group, GroupIter, Input, Lookup, Pairs, Rounds, Show, Source};
+}
+
+/// Jobs over records of Rust types. A [`Dataset`] is lazy: its methods add operations, and an action such as
+/// [`collect`](Dataset::collect) or [`write`](Dataset::write) runs them on all cores.
+///
+/// ```
+/// use gristmill::read_text;
+///
+/// let counts = read_text("examples/books").split(char::is_whitespace).count_by_value();
+/// assert_eq!(counts.top(1, |(_, n)| *n)?, [("the".to_string(), 45)]);
+/// # Ok::<(), gristmill::Error>(())
+/// ```
+pub mod dataset {
+    pub use gristmill_engine::dataset::{
+        Dataset, Item, OutputFormat, Record, Rejection, Settings, Table, from_iter, read_csv, read_json, read_parquet,
+        read_rows, read_text,
+    };
+    pub use gristmill_engine::job::{Observer, Options, Phase, Report};
+    pub use gristmill_engine::output::PartSummary;
+    pub use gristmill_engine::stats::heavy::HeavyKey;
+    pub use gristmill_engine::steps::StepReport;
+}
+
+/// The causes that an [`Error`] holds.
+pub mod error {
+    pub use gristmill_engine::error::{Accident, CodeFailed};
+    pub use gristmill_engine::input::Error as InputError;
+}
+
+/// The details of a [`Format`], and the encodings and codecs of files.
+pub mod format {
+    pub use gristmill_engine::app::{Csv, Delimiter, Marks};
+    pub use gristmill_engine::codec::Compression;
+    pub use gristmill_engine::codec::charset::Encoding;
+}
 
 /// Runs the command line with these apps: parses the program's arguments, runs the command, and prints errors.
 ///

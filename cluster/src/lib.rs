@@ -1,3 +1,5 @@
+//! Internal to Gristmill: this crate has no stable interface.
+//!
 //! The cluster's logic, without any networking: the replicated state and the leader's decisions ([`control`]), master
 //! and worker nodes ([`node`]), passwords and tokens ([`auth`]), the shared [`store`], and publishing outputs in the
 //! store ([`publish`]).
@@ -7,7 +9,6 @@
 
 pub mod auth;
 #[cfg(feature = "bench")]
-#[doc(hidden)]
 pub mod bench;
 pub mod control;
 pub mod node;

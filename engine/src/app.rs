@@ -8,7 +8,7 @@
 
 use std::fmt::Display;
 
-pub use crate::format::chunk::{Chunk, Csv, Delimiter, Format, InputId, Marks};
+pub use crate::format::chunk::{Chunk, Csv, Delimiter, Format, InputId, Marks, Records};
 pub use crate::format::words::ByteSet;
 pub use crate::output::Output;
 pub use crate::value::{Bytes, Fixed, Value};
@@ -34,7 +34,8 @@ pub(crate) type Stored<A> = <<A as App>::Value as Value>::Stored;
 /// A MapReduce program.
 ///
 /// ```
-/// use gristmill_engine::app::{App, Chunk, Emit, Output, Shuffle, Values};
+/// # use gristmill_engine::app as gristmill;
+/// use gristmill::{App, Chunk, Emit, Output, Shuffle, Values};
 ///
 /// struct LineLengths;
 ///

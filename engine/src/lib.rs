@@ -1,3 +1,5 @@
+//! Internal to Gristmill: this crate has no stable interface.
+//!
 //! The data plane of Gristmill: a MapReduce engine that uses neither the network nor a clock.
 //!
 //! A [`job::Job`] runs an [`app::App`] over files, on the threads of an [`exec::Exec`]. The crate is
@@ -12,7 +14,6 @@
 pub mod app;
 pub mod apps;
 #[cfg(feature = "bench")]
-#[doc(hidden)]
 pub mod bench;
 pub mod chain;
 pub mod codec;
@@ -21,11 +22,9 @@ pub mod convert;
 pub mod dataset;
 pub mod error;
 pub mod exec;
-#[doc(hidden)]
 pub mod file_system;
 pub mod format;
 #[cfg(feature = "fuzz")]
-#[doc(hidden)]
 pub mod fuzz;
 mod graph;
 pub mod input;
@@ -48,9 +47,7 @@ pub mod stats;
 pub mod steps;
 pub mod sync;
 pub mod task;
-#[doc(hidden)]
 pub mod totals;
 pub mod value;
 
-#[doc(hidden)]
 pub use gristmill_knob::{self as knob, knob};

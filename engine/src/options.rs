@@ -30,6 +30,7 @@ pub struct Options {
     pub encoding: Option<Encoding>,
     /// The files, folders and globs that the user gave as inputs. They determine the root folder of a partitioned
     /// table: only `column=value` folders below that root add partition columns to Parquet rows.
+    #[doc(hidden)]
     pub named: Arc<[String]>,
     /// Codec of the parts: gzip, zstd, bzip2 or zlib.
     pub compress: Option<Compression>,
@@ -53,10 +54,12 @@ pub struct Options {
     pub sync: bool,
     /// Compress the segments of a map task. This pays off only if they cross a network. All tasks of a job must use the
     /// same setting.
+    #[doc(hidden)]
     pub compress_segments: bool,
     /// Folder for spilled runs.
     pub scratch: PathBuf,
     /// The CPU instruction set that the map phase uses.
+    #[doc(hidden)]
     pub isa: Isa,
 }
 

@@ -50,6 +50,7 @@ impl Entry {
 
     /// Registers an app whose job is built from its flags by `build`, which can validate the flags or choose among
     /// several jobs. An error from `build` is reported as a usage error.
+    #[doc(hidden)]
     pub fn with<F: Args + 'static>(
         name: &'static str,
         build: impl Fn(F) -> Result<Box<dyn Job>, String> + Send + Sync + 'static,
@@ -82,6 +83,7 @@ impl Entry {
 
     /// Registers an app that runs user code from files given in its flags. These files are shipped with the job.
     /// `list_files` lists all files that tasks need.
+    #[doc(hidden)]
     pub fn with_code<F: Args + 'static>(
         name: &'static str,
         build: impl Fn(F, Files<'_>) -> Result<Box<dyn Job>, String> + Send + Sync + 'static,
@@ -140,6 +142,7 @@ impl Entry {
     }
 
     /// Flags and inputs of the example.
+    #[doc(hidden)]
     pub fn example(&self) -> &str {
         &self.example
     }
@@ -150,11 +153,13 @@ impl Entry {
     }
 
     /// A one-line description of the app.
+    #[doc(hidden)]
     pub fn about(&self) -> String {
         self.command.get_about().map(ToString::to_string).unwrap_or_default()
     }
 
     /// A clap command with the app's flags. The caller adds its own flags to it.
+    #[doc(hidden)]
     pub fn command(&self) -> Command {
         self.command.clone()
     }
@@ -163,6 +168,7 @@ impl Entry {
     ///
     /// # Errors
     /// Fails if flags contradict each other, or name files that do not exist.
+    #[doc(hidden)]
     pub fn job(&self, matches: &ArgMatches, files: Files<'_>) -> Result<Box<dyn Job>, clap::Error> {
         (self.build)(matches, files)
     }
@@ -171,6 +177,7 @@ impl Entry {
     ///
     /// # Errors
     /// Fails if flags contradict each other.
+    #[doc(hidden)]
     pub fn files(&self, matches: &ArgMatches) -> Result<Vec<String>, clap::Error> {
         match &self.list_files {
             Some(list_files) => list_files(matches),
@@ -179,11 +186,13 @@ impl Entry {
     }
 
     /// The paths that the [`Dataset`] reads, if the app was converted from one.
+    #[doc(hidden)]
     pub fn paths(&self) -> &[PathBuf] {
         &self.paths
     }
 
     /// Whether the app's code is shipped with the job.
+    #[doc(hidden)]
     pub fn brings_code(&self) -> bool {
         self.list_files.is_some()
     }
@@ -194,6 +203,7 @@ pub const CARE_APP: &str = "_table";
 
 impl Entry {
     /// The app [`CARE_APP`]. Its job has the table as its input, and appends to it.
+    #[doc(hidden)]
     pub fn care() -> Self {
         Self::with(CARE_APP, |flags: convert::CareFlags| Ok(Box::new(convert::CareJob::new(flags))))
     }

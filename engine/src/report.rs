@@ -102,6 +102,7 @@ pub trait Observer: Sync {
     }
 
     /// Called when a job with steps begins, and after each of its passes.
+    #[doc(hidden)]
     fn steps(&self, graph: &Graph, progress: &Progress) {
         let _ = (graph, progress);
     }
@@ -119,11 +120,13 @@ pub trait Observer: Sync {
 
     /// Called when user code has finished with `n` more bytes of a map phase's input. [`advance`](Self::advance) counts
     /// them as soon as the code receives them. Only Python reports this.
+    #[doc(hidden)]
     fn processed(&self, n: u64) {
         let _ = n;
     }
 
     /// Reports the fraction of its input, 0 to 1, with which the user code of a reduce task has finished.
+    #[doc(hidden)]
     fn reduced(&self, task: &str, fraction: f64) {
         let _ = (task, fraction);
     }
@@ -134,12 +137,14 @@ pub trait Observer: Sync {
     }
 
     /// A line that the user code of a task wrote to standard error.
+    #[doc(hidden)]
     fn log(&self, task: &str, line: &str) {
         let _ = (task, line);
     }
 
     /// Called when user code issues a warning. `text` is the message for the user. `data` is a machine-readable form
     /// for the program that started the job.
+    #[doc(hidden)]
     fn warning(&self, text: &str, data: &str) {
         let _ = data;
         self.note(text);
@@ -147,12 +152,14 @@ pub trait Observer: Sync {
 
     /// Called when the user code of a task fails with an exception. `earlier` is the number of previous attempts at the
     /// task on this machine. `data` is a machine-readable form of the exception for the program that started the job.
+    #[doc(hidden)]
     fn exception(&self, task: &str, earlier: u32, data: &str) {
         let _ = (task, earlier, data);
     }
 
     /// Reports that the user code of a task has processed `records` records so far. `share` is the fraction of the
     /// whole job's input that these records make up, if known.
+    #[doc(hidden)]
     fn records(&self, task: &str, records: u64, share: Option<f64>) {
         let _ = (task, records, share);
     }
@@ -165,22 +172,26 @@ pub trait Observer: Sync {
 
     /// Reports the current counters and the latest status message of a running task's user code. The final counters are
     /// in the job's report.
+    #[doc(hidden)]
     fn so_far(&self, task: &str, counters: &BTreeMap<String, i64>, status: Option<&str>) {
         let _ = (task, counters, status);
     }
 
     /// The journal of the task, if it runs on a cluster and its job has a checkpoint.
+    #[doc(hidden)]
     fn journal(&self) -> Option<Arc<dyn Journal>> {
         None
     }
 
     /// The whole checkpoint, if the task has a [`journal`](Self::journal).
+    #[doc(hidden)]
     fn checkpoint_store(&self) -> Option<Arc<dyn CheckpointStore>> {
         None
     }
 
     /// For a map task on a cluster, its share of the job's `concurrency` limit, as (units assigned to this task, total
     /// units of the job).
+    #[doc(hidden)]
     fn share(&self) -> Option<(u32, u32)> {
         None
     }

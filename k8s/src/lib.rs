@@ -1,3 +1,5 @@
+//! Internal to Gristmill: this crate has no stable interface.
+//!
 //! Gristmill on Kubernetes: creates the worker pods that the leader requests, and runs jobs that are defined as
 //! Kubernetes objects.
 //!

@@ -1,3 +1,5 @@
+//! Internal to Gristmill: this crate has no stable interface.
+//!
 //! Bounds and durations that the simulator shrinks in some runs, so that 200 KiB of input exercise the same code as 200
 //! GB would. The idea comes from FoundationDB's knobs (Zhou et al., SIGMOD 2021, §4).
 //!

@@ -1,3 +1,5 @@
+//! Internal to Gristmill: apart from [`v1`], this crate has no stable interface.
+//!
 //! The messages of Gristmill, and with the feature `grpc` its services, generated from the .proto files beside this.
 //!
 //! `gristmill.v1` is what clients build on and stays compatible; `gristmill.internal.v1` is spoken between nodes of one

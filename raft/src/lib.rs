@@ -1,3 +1,5 @@
+//! Internal to Gristmill: this crate has no stable interface.
+//!
 //! An embedded, durable, replicated log of opaque commands. It uses openraft for replication and sled for storage.
 //!
 //! This crate lets a few processes agree on a sequence of commands without an external service. It does not know what

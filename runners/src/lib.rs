@@ -1,3 +1,5 @@
+//! Internal to Gristmill: this crate has no stable interface.
+//!
 //! Runs user code: scripts ([`streaming`]) and Python functions ([`python`]) as processes in a [`sandbox`], and
 //! WebAssembly components ([`wasm`]) in this process.
 //!
@@ -25,7 +27,6 @@ mod trial;
 pub mod wasm;
 
 #[cfg(feature = "fuzz")]
-#[doc(hidden)]
 pub mod fuzz;
 
 #[cfg(any(feature = "scripts", feature = "wasm"))]

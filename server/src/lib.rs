@@ -1,3 +1,5 @@
+//! Internal to Gristmill: this crate has no stable interface.
+//!
 //! Masters and workers of Gristmill on a real network.
 //!
 //! [`boot`] runs a node. [`net`] accepts and opens its connections, and [`tls`] secures them. [`api`] serves the API

@@ -1,27 +1,26 @@
 //! Simulates a whole cluster in one process and one thread. The real masters, workers, replicated log, control plane
 //! and data plane run over a simulated network, disks and clocks with injected faults.
 //!
-//! [`Test`] runs your own job on such a cluster, and finds mistakes in its functions.
+//! [`Test`] runs your own job on such a cluster, and finds mistakes in its functions. The modules, which are public
+//! only with the feature `campaigns`, have no stable interface.
 //!
-//! A run is defined by a seed and a [`plan::Plan`]: the same seed and plan give the same [`run::Outcome`], including
+//! A run is defined by a seed and a `plan::Plan`: the same seed and plan give the same `run::Outcome`, including
 //! the trace hash, on any machine. The runtime (`runtime`) has virtual time and picks among ready tasks. `net`, `store`
 //! and raft's disk model replace gRPC, buckets and sled. `cluster` simulates the machines and the operator, `faults`
 //! injects faults, `workload` simulates users who submit the jobs in `apps`, and `invariants` checks the results from
 //! outside.
 //!
-//! Campaigns draw plans at random. A [`sweep`] instead tells one small story, and strikes each of its operations in turn.
+//! Campaigns draw plans at random. A `sweep` instead tells one small story, and strikes each of its operations in turn.
 //! `scale` runs a large cluster. `paper` runs the scheduler alone on modelled machines, to predict how long jobs take on clusters of any size.
 //!
 //! The simulator implements no behaviour of masters or workers, and reads only sizes and digests of their state. It
 //! does not cover gRPC, sled and the kernel; the process tests of the workspace do.
 
-#![cfg_attr(not(feature = "campaigns"), allow(dead_code))]
+#![cfg_attr(not(feature = "campaigns"), allow(dead_code, unreachable_pub, unused_imports))]
 
 mod apps;
 mod assignments;
 mod attempts;
-#[cfg(feature = "campaigns")]
-pub mod case;
 mod causes;
 mod cluster;
 mod faults;
@@ -29,27 +28,58 @@ mod formats;
 mod harness;
 mod invariants;
 mod knobs;
-pub mod marks;
 mod moments;
-pub mod net;
 mod observation;
-#[cfg(feature = "campaigns")]
-pub mod paper;
 mod parallel;
-pub mod plan;
 mod points;
 mod random;
-pub mod run;
-pub mod runtime;
-#[cfg(feature = "campaigns")]
-pub mod scale;
-pub mod store;
-pub mod sweep;
 mod timeline;
 mod trace;
 mod workload;
+
+// The simulator's own program and tests use these modules.
+#[cfg(feature = "campaigns")]
+pub mod case;
+#[cfg(feature = "campaigns")]
+pub mod marks;
+#[cfg(feature = "campaigns")]
+pub mod net;
+#[cfg(feature = "campaigns")]
+pub mod paper;
+#[cfg(feature = "campaigns")]
+pub mod plan;
+#[cfg(feature = "campaigns")]
+pub mod run;
+#[cfg(feature = "campaigns")]
+pub mod runtime;
+#[cfg(feature = "campaigns")]
+pub mod scale;
+#[cfg(feature = "campaigns")]
+pub mod store;
+#[cfg(feature = "campaigns")]
+pub mod sweep;
+#[cfg(feature = "campaigns")]
 pub mod world;
+
+#[cfg(not(feature = "campaigns"))]
+mod marks;
+#[cfg(not(feature = "campaigns"))]
+mod net;
+#[cfg(not(feature = "campaigns"))]
+mod plan;
+#[cfg(not(feature = "campaigns"))]
+mod run;
+#[cfg(not(feature = "campaigns"))]
+mod runtime;
+#[cfg(not(feature = "campaigns"))]
+mod store;
+#[cfg(not(feature = "campaigns"))]
+mod sweep;
+#[cfg(not(feature = "campaigns"))]
+mod world;
 
 pub use harness::{Expected, Failure, Files, Test};
 pub use invariants::Violation;
-pub use plan::{Fault, Target};
+pub use net::Weather;
+pub use plan::{Death, DiskFault, Fault, Target};
+pub use store::StoreWeather;

@@ -112,7 +112,6 @@ pub trait Env: Clone + Send + Sync + 'static {
 
 /// Events on a node that an operator may want to see.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Note {
     /// The leader accepted this worker's registration.
     Registered {

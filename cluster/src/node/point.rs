@@ -5,7 +5,6 @@ use crate::publish::Operation;
 
 /// A point in the processing of a job at which a node can be killed. Each job reaches these points.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub enum Point {
     /// A job is in the log, and its client has no response yet.
     Submitted,

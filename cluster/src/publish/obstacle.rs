@@ -12,7 +12,6 @@ const FOREIGN_ADVICE: &str =
 
 /// Why a job may not write its output under a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Obstacle {
     /// There are objects below the name, and the job does not overwrite.
     Exists,

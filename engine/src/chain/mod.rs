@@ -1,22 +1,6 @@
 //! Jobs of several steps in Rust. A program builds a [`Chain`] from typed functions, and registers it as one app with
 //! [`Entry::chain`](crate::registry::Entry::chain).
 //!
-//! ```
-//! use gristmill_engine::app::Bytes;
-//! use gristmill_engine::chain::{Chain, Pairs};
-//!
-//! /// For each number of occurrences, how many words have it.
-//! fn spectrum(chain: &mut Chain) {
-//!     let text = chain.input("text");
-//!     let words = text.map(|chunk, out: &mut Pairs<u64>| chunk.words(|word| out.emit(word, 1)));
-//!     let counts = chain.fold("counts", words, |sum, n| *sum += n, |word, n, out: &mut Pairs<Bytes>| {
-//!         out.emit(n.to_string().as_bytes(), word);
-//!     });
-//!     chain.reduce("spectrum", counts, |n, words, out: &mut Pairs<u64>| out.emit(n, words.len() as u64));
-//! }
-//! # spectrum(&mut Chain::default());
-//! ```
-//!
 //! This module type-checks the user's functions, and then erases their types. Its submodules are:
 //!
 //! - `source`, `pairs`, `group`, `lookup` and `rounds`: the types that a chain's functions use.

@@ -23,7 +23,6 @@ const MAX_COLUMNS: usize = 500;
 
 /// The beginning of one or several parts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Glimpse {
     /// The name and the type of each column. Only Parquet has types.
     pub columns: Vec<(String, String)>,

@@ -1,15 +1,6 @@
 //! Jobs over records of Rust types. A [`Dataset`] is lazy: its methods add operations, and an action such as
 //! [`collect`](Dataset::collect) or [`write`](Dataset::write) runs them on all cores.
 //!
-//! ```
-//! use gristmill_engine::dataset::read_text;
-//!
-//! # std::env::set_current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))?;
-//! let counts = read_text("examples/books").split(char::is_whitespace).count_by_value();
-//! assert_eq!(counts.top(1, |(_, n)| *n)?, [("the".to_string(), 45)]);
-//! # Ok::<(), Box<dyn std::error::Error>>(())
-//! ```
-//!
 //! Datasets run on the ordinary engine: `plan` turns the operations into a [`Chain`](crate::chain::Chain), and fuses
 //! adjacent functions. This file has the operations on single records. `read` has the inputs, `by_key` has the
 //! shuffles, and `sequence` has the operations that depend on a record's position. `run` has the actions, and
@@ -146,7 +137,8 @@ impl<T: Item + ?Sized> Dataset<T> {
     /// keep:
     ///
     /// ```
-    /// let ones = gristmill_engine::dataset::read_text("books").map(|line| (line.to_owned(), 1));
+    /// # use gristmill_engine::dataset as gristmill;
+    /// let ones = gristmill::read_text("books").map(|line| (line.to_owned(), 1));
     /// ```
     #[track_caller]
     pub fn map<U: Record>(&self, f: impl Fn(T::Arg<'_>) -> U + Send + Sync + 'static) -> Dataset<U> {

@@ -16,7 +16,6 @@ use crate::format::records;
 use crate::row::Batch;
 
 /// The input name for a path in an app: the path itself if it is a valid name, otherwise a name made from its checksum.
-#[doc(hidden)]
 pub fn input_name(path: &Path) -> String {
     match path.to_str().filter(|word| crate::graph::is_name(word)) {
         Some(word) => word.into(),

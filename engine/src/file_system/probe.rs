@@ -8,7 +8,6 @@ use rustix::io::Errno;
 
 /// Something that not all file systems can do. Mounted buckets, such as those of gcsfuse, can do the least.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Ability {
     RenameFolders,
     LockFiles,

@@ -16,7 +16,6 @@ const DUCKDB_PREFIX: &str = "data_";
 
 /// The value that a folder such as `month=01` gives to the rows below it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PartitionCell {
     /// The name of the column.
     pub column: String,

@@ -29,7 +29,6 @@ const NOT_COMMUTATIVE: &str = "is not commutative: it depends on the order of va
 
 /// A function that makes its job give different results for the same input.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Mistake {
     /// Name of the faulty function, such as `combine of Hashtags`.
     pub function: String,

@@ -30,13 +30,11 @@ pub trait Tasks {
     }
 
     /// Whether the job folds its input into few keys, so that large map tasks pay off.
-    #[doc(hidden)]
     fn folds_to_few_keys(&self) -> bool {
         false
     }
 
     /// Whether [`Tasks::reduce_task`] accepts [merged segments](crate::spill::segment::merged).
-    #[doc(hidden)]
     fn reads_merged_segments(&self) -> bool {
         false
     }

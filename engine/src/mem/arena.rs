@@ -12,7 +12,6 @@ const KEY_HEAD: usize = size_of::<u32>();
 
 /// Address and length of bytes in an arena or in pinned input, at most 1 GiB. The struct is packed to save memory,
 /// because tables and lists store a span for every value.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 #[repr(C, packed(4))]
 pub struct Span {
@@ -50,7 +49,6 @@ impl Span {
 }
 
 /// A bump arena; see the module documentation.
-#[doc(hidden)]
 #[derive(Default)]
 pub struct Arena {
     blocks: Vec<Pages<u8>>,

@@ -4,7 +4,6 @@
 
 #![warn(missing_docs)]
 
-#[doc(hidden)]
 pub mod accident;
 pub mod commit;
 pub(crate) mod in_order;

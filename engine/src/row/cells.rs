@@ -9,7 +9,6 @@ use super::Value;
 
 /// The cells of a column. `None` is a missing cell.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub enum Cells<'v> {
     /// This many cells, all of them missing.
     Nulls(usize),

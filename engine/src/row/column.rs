@@ -10,7 +10,6 @@ use super::Value;
 
 /// The cells of a column. Only [`Column::Values`] has nulls.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub enum Column<'v> {
     /// Integers.
     Ints(Cow<'v, [i64]>),

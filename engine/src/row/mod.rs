@@ -153,7 +153,6 @@ impl<'v> Value<'v> {
 
 /// The columns of some rows, from [`Batch::outline`].
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Outline {
     /// An empty batch with the columns, in order of first occurrence.
     pub template: Batch,
@@ -166,7 +165,6 @@ pub struct Outline {
 
 /// One nesting level of a list column, for [`Batch::of_numbers`].
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub enum Level {
     /// All lists have this length.
     Fixed(usize),

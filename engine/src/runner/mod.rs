@@ -303,7 +303,6 @@ pub type Input<'i> = dyn FnMut(&mut dyn Write) -> Result<(), Error> + 'i;
 
 /// A point at which a mapper has written all output of its first files, and none of the later ones.
 #[derive(Clone, Copy, Debug, serde::Serialize, serde::Deserialize)]
-#[non_exhaustive]
 pub struct FileEnd {
     /// Number of these files.
     pub files: u32,

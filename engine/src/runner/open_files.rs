@@ -18,7 +18,6 @@ const MAX_READ: u64 = 4 << 20;
 
 /// A mapper's request for bytes of an open file.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct RangeRequest {
     /// The index of the file among the task's files.
     pub file: usize,

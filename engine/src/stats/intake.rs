@@ -11,7 +11,6 @@ use super::Counters;
 /// What a task or a job has found in its input. The order is from least to most.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Intake {
     /// No record. A header, blank lines and an empty JSON array are not records.
     Empty,

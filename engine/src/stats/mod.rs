@@ -1,10 +1,8 @@
 //! Statistics for a job's report: emitted pairs, counters, bad records, and the keys with the most values.
 
 pub mod counters;
-#[doc(hidden)]
 pub mod functions;
 pub mod heavy;
-#[doc(hidden)]
 pub mod intake;
 
 use std::collections::BTreeMap;

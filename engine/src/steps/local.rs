@@ -109,7 +109,6 @@ impl LocalJob<'_> {
     ///
     /// # Errors
     /// Returns the first mistake.
-    #[doc(hidden)]
     pub fn check(&self, target: &Target) -> Result<(), Error> {
         let graph = &self.steps.graph;
         for (input, files) in graph.inputs.iter().zip(&self.inputs) {

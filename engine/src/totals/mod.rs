@@ -131,7 +131,6 @@ fn put_ordered(cell: &Value<'_>, order: Order, out: &mut Vec<u8>) -> Result<(), 
 }
 
 #[cfg(any(test, feature = "bench", feature = "fuzz"))]
-#[doc(hidden)]
 pub mod trial;
 
 #[cfg(test)]

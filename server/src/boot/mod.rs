@@ -134,7 +134,6 @@ pub struct Common {
 
 /// Settings for the network between the nodes. Unset fields use their defaults.
 #[derive(Debug, Clone, Copy, Default)]
-#[non_exhaustive]
 pub struct Network {
     /// The IP address of the advertised host name. Other nodes are sent this address, because DNS may not have it yet.
     pub ip: Option<IpAddr>,

@@ -36,7 +36,8 @@ pub type Files = BTreeMap<String, Arc<Vec<u8>>>;
 /// A job, its inputs, and the faults that it must survive.
 ///
 /// ```
-/// use gristmill_engine::dataset::read_text;
+/// # use gristmill_engine::dataset as gristmill;
+/// use gristmill::read_text;
 /// use gristmill_sim::{Fault, Target, Test};
 ///
 /// let counts = read_text("text").split(char::is_whitespace).count_by_value();

@@ -7,7 +7,6 @@ use clap::ValueEnum;
 
 /// Something that befalls one operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
-#[non_exhaustive]
 pub enum Mishap {
     /// The operation fails without effect. A call of the store keeps failing until its caller has given up.
     Error,
@@ -43,7 +42,6 @@ impl fmt::Display for Mishap {
 
 /// A mishap at one operation of a run. As text, it reads `37:crash`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Strike {
     /// The number of the operation, from 0.
     pub operation: usize,
@@ -75,7 +73,6 @@ impl FromStr for Strike {
 
 /// A numbered operation of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Operation {
     /// Who does what, such as `w1 puts out/part-00000`.
     pub what: String,

@@ -88,7 +88,6 @@ pub struct Scenario {
 
 /// One run of a scenario.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Run {
     pub outcome: Outcome,
     /// The operations, by their numbers.

@@ -13,7 +13,6 @@ use crate::random::{Stream, below, stream};
 
 /// A search for failures in the sweeps of some scenarios.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Search {
     pub scenarios: Vec<Scenario>,
     /// Determines the timing of all runs.
@@ -27,7 +26,6 @@ pub struct Search {
 
 /// A run that broke an invariant.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Failed {
     pub scenario: &'static str,
     pub strikes: Vec<Strike>,
@@ -36,7 +34,6 @@ pub struct Failed {
 
 /// How far a search has come.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Tally {
     /// The number of single faults in all scenarios.
     pub faults: usize,

@@ -36,7 +36,6 @@ use self::apps::AppCache;
 use self::attempt_table::{AttemptTable, Orders};
 use self::sharing::{Helpers, Owners};
 #[cfg(feature = "fuzz")]
-#[doc(hidden)]
 pub use self::shuffle::fuzz::run as fuzz_shuffle;
 use self::shuffle::{MapFiles, NotStored};
 use super::cache::Cache;
@@ -237,7 +236,6 @@ impl<E: Env> Worker<E> {
 
     /// The name and size of each in-memory collection in which the worker keeps data about jobs. Used to check for
     /// leaks: all sizes drop to 0 soon after all jobs have ended.
-    #[doc(hidden)]
     pub fn collection_sizes(&self) -> Vec<(&'static str, usize)> {
         let Inner { apps, owners, helpers, .. } = &*self.inner;
         let plans = self.inner.plans().len();

@@ -89,16 +89,13 @@ pub struct Progress {
     #[serde(default)]
     pub step_ms: BTreeMap<usize, u64>,
     /// The id of the job of each step's latest pass, by step number. Only a cluster has them.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub step_jobs: BTreeMap<usize, String>,
     /// The figures of a Dataset's functions in all passes. The code that runs the passes updates it.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Figures::is_empty")]
     pub functions: Figures,
     /// The heaviest keys of the latest pass that had any: each with its values and its part. The code that runs the
     /// passes updates it.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub heaviest: Vec<(Vec<u8>, u64, u32)>,
     /// The inputs that have lacked records, by their numbers. `counters` has the mark of all inputs together.
@@ -186,7 +183,6 @@ impl Progress {
     }
 
     /// Records the id of the job that runs the pass that [`Progress::next`] returns.
-    #[doc(hidden)]
     pub fn note_job(&mut self, graph: &Graph, id: &str) {
         if let Some(call) = self.next(graph) {
             self.step_jobs.insert(call.pass.step, id.into());

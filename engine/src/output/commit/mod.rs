@@ -23,7 +23,6 @@ use crate::codec::{self, Compression};
 use crate::file_system::{self, Entry, FolderLock, LOCK, Wait};
 use crate::stats::intake;
 
-#[doc(hidden)]
 pub use held::Held;
 pub(crate) use pending::{Pending, note_on_leftover, recover};
 pub use target::check;
@@ -134,7 +133,6 @@ impl Manifest {
     }
 
     /// Whether the output with this content of `_SUCCESS` may have records. Other tools leave that file empty.
-    #[doc(hidden)]
     pub fn may_list_records(bytes: &[u8]) -> bool {
         Self::from_bytes(bytes).map_or(true, |manifest| manifest.records > 0)
     }

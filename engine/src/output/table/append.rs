@@ -30,7 +30,6 @@ pub enum Dropped {
 
 /// How a job writes to its table. A choice that is `None` refuses the job if the question arises.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct Choices {
     /// Whether each partition that the job writes replaces the table's partition of the same name.
     pub replaces_partitions: bool,

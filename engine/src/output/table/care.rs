@@ -12,7 +12,6 @@ use crate::error::Advice;
 
 /// What a job does to a table that it gives no new rows.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Care {
     /// Merges small parts into parts of about this many bytes.
     Compact(u64),

@@ -28,7 +28,6 @@ const KEPT_JOBS: usize = 10_000;
 
 /// One attempt to commit an [`Addition`].
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Commit {
     /// Name and content of the intent, which must be stored first.
     pub intent: (String, Vec<u8>),

@@ -14,7 +14,6 @@ const KEPT_NAMES: usize = 200_000;
 /// What a commit has done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum Action {
     /// Added rows, or only recorded something about inputs.
     Append,
@@ -50,7 +49,6 @@ impl Action {
 
 /// A commit, as people see it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Summary {
     /// The version that it has created.
     pub version: u64,

@@ -40,7 +40,6 @@ impl Intent {
 
 /// The files that a finished or failed commit has left behind.
 #[derive(Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Garbage {
     /// Parts and other files to delete, if they exist.
     pub parts: Vec<String>,

@@ -11,7 +11,6 @@ use crate::row::OutputFormat;
 
 /// A table at one version.
 #[derive(Clone, Debug, Serialize)]
-#[non_exhaustive]
 pub struct State {
     /// Number of its commits.
     pub version: u64,
@@ -37,7 +36,6 @@ pub struct State {
 
 /// A folder of a table's parts.
 #[derive(Clone, Debug, Default, Serialize)]
-#[non_exhaustive]
 pub struct Partition {
     /// Its path in the table, such as `year=2026/month=1`.
     pub name: String,

@@ -16,7 +16,6 @@ const WHEEL_BYTES: u64 = 64 << 10;
 
 /// A package with extension modules.
 #[derive(Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Compiled {
     /// Its name and version, as in `numpy-2.3.0`.
     pub package: String,

@@ -17,7 +17,6 @@ impl<E: MasterEnv> MasterNode<E> {
 
     /// The name and size of each in-memory collection in which the leader keeps data about jobs. Used to check for
     /// leaks: all sizes are 0 once all jobs are archived.
-    #[doc(hidden)]
     pub fn collection_sizes(&self) -> Vec<(&'static str, usize)> {
         let Some(leading) = &*self.inner.driver.leading() else { return Vec::new() };
 
