@@ -65,8 +65,7 @@ impl App for Distinct {
 /// [`Distinct`] without counts. Storing counts would take a quarter of the hash tables' memory.
 struct Uncounted;
 
-/// A zero-sized value that is encoded as a count of 1. This keeps it compatible with tasks of the same job that run on
-/// another release, in which `distinct` always counts records.
+/// A zero-sized value that is encoded as a count of 1, because that is what the stored segments of `--phase map` hold.
 #[derive(Clone, Copy)]
 struct Seen;
 

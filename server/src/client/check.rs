@@ -133,8 +133,7 @@ pub(crate) fn with_members<T>(message: T, node: &MasterNode<World>) -> Response<
 }
 
 impl Members {
-    /// Reads the headers of an `Access.WhoAmI` response. `None` if they are missing, as with masters of earlier
-    /// releases.
+    /// Reads the headers of an `Access.WhoAmI` response. `None` if they are missing: a proxy may drop them.
     pub fn of(headers: &MetadataMap) -> Option<Self> {
         let text = |name: &str| headers.get(name)?.to_str().ok();
         let masters = text(MASTERS)?;

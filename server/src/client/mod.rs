@@ -218,8 +218,7 @@ impl Finder {
             check::NO_MASTER => Err(Failure::permanent(refusal)),
             check::NO_CLUSTER => Err(Failure::temporary(refusal)),
             _ if must_confirm => Err(Failure::permanent(format!("{address} belongs to another cluster"))),
-            // The check is not supported: this is an earlier release, or a proxy that does not forward health checks.
-            // Assume that there is a leader.
+            // A proxy may not forward health checks. Assume that there is a leader.
             _ => Ok(true),
         }
     }

@@ -216,8 +216,7 @@ fn row(job: &api::JobStatus, now_ms: u64) -> Markup {
     let ended = if job.ended_ms > 0 { job.ended_ms } else { now_ms };
     let output = job.spec.as_ref().map_or("", |spec| &spec.output);
 
-    // Masters of earlier releases list archived jobs without their output name and record count, so `output` may be
-    // empty.
+    // The stored summary of an archived job may lack the name of its output, and its record count.
     let has_result = job.state() == api::JobState::Completed && !output.is_empty();
     let records = if has_result { result_records(job) } else { None };
     html! {

@@ -9,7 +9,7 @@ use std::io::{self, Read as _};
 use std::path::Path;
 
 use clap::ArgMatches;
-use gristmill_cluster::control::limits::{CAPABILITIES, FILE_BYTES};
+use gristmill_cluster::control::limits::FILE_BYTES;
 use gristmill_cluster::control::pools::RESERVED;
 use gristmill_proto::v1 as api;
 use gristmill_proto::v1::cluster_client::ClusterClient;
@@ -82,13 +82,9 @@ pub(super) fn check_processor(
 }
 
 /// A worker's CPU architecture. Workers advertise it as a capability, unless they already have the maximum number of
-/// capabilities. A worker that has room but does not advertise it is from release 0.1.0, which ran only on x86-64.
+/// capabilities.
 fn processor_of(worker: &api::Worker) -> Option<&'static str> {
-    let named = PROCESSORS.into_iter().find(|name| worker.capabilities.iter().any(|word| word == name));
-    if named.is_none() && worker.capabilities.len() < CAPABILITIES {
-        return Some("x86_64");
-    }
-    named
+    PROCESSORS.into_iter().find(|name| worker.capabilities.iter().any(|word| word == name))
 }
 
 pub(super) fn ship(channel: impl Fn() -> Result<Client, Failure>, matches: &ArgMatches) -> Result<Shipped, Failure> {

@@ -7,16 +7,13 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use bytes::Bytes;
 use clap::ArgMatches;
-use gristmill_cluster::node;
 use gristmill_engine::codec::{Compression, Decoder};
 use gristmill_engine::convert::Printer;
-use gristmill_engine::row::OutputFormat;
 use gristmill_engine::steps::conversion_of;
 
 use super::data::for_each_piece;
 use crate::cli::client::{Client, block_on, finish};
 use crate::cli::output::{Failure, stdout};
-use crate::client::{Download, ErrorKind};
 
 /// Size of the buffer for decompressed data, in bytes.
 const BUFFER: usize = 256 << 10;
@@ -35,17 +32,11 @@ pub(super) fn result(client: &Client, job: &str, matches: &ArgMatches) -> Result
     }
 
     let format = status.steps.last().and_then(|last| conversion_of(&last.name));
-    let job_codec = match format {
-        Some(OutputFormat::Parquet) => None,
-        _ => node::compression(status.spec.unwrap_or_default().compress()),
-    };
     let out = Printer::new(stdout::open()?, format);
     let (sender, receiver) = sync_channel(1);
     let printing = std::thread::spawn(move || print(&receiver, &name, out));
 
-    let fetcher = Fetcher { client, job, job_codec, parts: sender };
-    let fetched = block_on(fetcher.fetch(part));
-    drop(fetcher);
+    let fetched = block_on(fetch(client, job, part, sender));
 
     let printed = printing.join().unwrap_or_else(|_| Err(Failure::Bug("the decompressor panicked".into())));
     match fetched {
@@ -56,68 +47,23 @@ pub(super) fn result(client: &Client, job: &str, matches: &ArgMatches) -> Result
 }
 
 /// Downloads parts, and passes them to the printer.
-struct Fetcher<'f> {
-    client: &'f Client,
-    job: &'f str,
-    /// The codec of a part that comes without its name.
-    job_codec: Option<Compression>,
-    parts: SyncSender<Part>,
-}
-
-impl Fetcher<'_> {
-    async fn fetch(&self, part: Option<u32>) -> Result<(), Failure> {
-        let mut download = self.client.parts(self.job, part).await?;
-        let mut pieces = None;
-        while let Some(chunk) = download.next_chunk().await? {
-            if let Some(header) = &chunk.part {
-                let codec = Compression::of(Path::new(&header.name));
-                pieces = Some(self.begin_part(codec, Some(header.name.clone()))?);
-            }
-
-            match &pieces {
-                Some(pieces) => send(pieces, chunk.content)?,
-                None => {
-                    drop(download);
-                    return self.fetch_by_number(part).await;
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Makes a call for each part. Masters of earlier releases do not mark where a part begins.
-    async fn fetch_by_number(&self, part: Option<u32>) -> Result<(), Failure> {
-        if part.is_some() {
-            let download = self.client.parts(self.job, part).await?;
-            return self.forward(download).await;
+async fn fetch(client: &Client, job: &str, part: Option<u32>, printer: SyncSender<Part>) -> Result<(), Failure> {
+    let mut download = client.parts(job, part).await?;
+    // A part ends when its sender is dropped.
+    let mut current_part = None;
+    while let Some(chunk) = download.next_chunk().await? {
+        if let Some(header) = chunk.part {
+            let (sender, pieces) = sync_channel(PIECES);
+            current_part = Some(sender);
+            send(&printer, Part { path: header.name, pieces, piece: Bytes::new() })?;
         }
 
-        for number in 0.. {
-            match self.client.result_part(self.job, number).await {
-                Err(error) if error.kind() == ErrorKind::NotFound => break,
-                download => self.forward(download?).await?,
-            }
-        }
-
-        // A result that was removed meanwhile ends the loop too.
-        self.client.result_part(self.job, 0).await?;
-        Ok(())
+        let Some(pieces) = &current_part else {
+            return Err(Failure::Output("the master does not mark the parts of the result; upgrade it".into()));
+        };
+        send(pieces, chunk.content)?;
     }
-
-    async fn forward(&self, mut download: Download) -> Result<(), Failure> {
-        let pieces = self.begin_part(self.job_codec, None)?;
-        while let Some(piece) = download.next().await? {
-            send(&pieces, piece)?;
-        }
-        Ok(())
-    }
-
-    /// Returns the sender for the next part's pieces. The part ends when that sender is dropped.
-    fn begin_part(&self, codec: Option<Compression>, path: Option<String>) -> Result<SyncSender<Bytes>, Failure> {
-        let (sender, pieces) = sync_channel(PIECES);
-        send(&self.parts, Part { codec, path, pieces, piece: Bytes::new() })?;
-        Ok(sender)
-    }
+    Ok(())
 }
 
 fn send<T>(printer: &SyncSender<T>, item: T) -> Result<(), Failure> {
@@ -127,9 +73,9 @@ fn send<T>(printer: &SyncSender<T>, item: T) -> Result<(), Failure> {
 fn print<W: Write>(parts: &Receiver<Part>, name: &str, mut out: Printer<W>) -> Result<(), Failure> {
     let damaged = |e: io::Error| Failure::Output(e.to_string());
     let mut buffer = vec![0; BUFFER];
-    for mut part in parts {
-        let path = part.path.take();
-        let mut reader: Box<dyn Read> = match part.codec {
+    for part in parts {
+        let path = part.path.clone();
+        let mut reader: Box<dyn Read> = match Compression::of(Path::new(&path)) {
             Some(codec) => {
                 let decoder = Decoder::new(codec, Box::new(part), name.into()).map_err(damaged)?;
                 Box::new(decoder)
@@ -143,16 +89,15 @@ fn print<W: Write>(parts: &Receiver<Part>, name: &str, mut out: Printer<W>) -> R
                 n => out.push(&buffer[..n])?,
             }
         }
-        out.end_part(path.as_deref().unwrap_or(name))?;
+        out.end_part(&path)?;
     }
     Ok(())
 }
 
 /// A part as stored, which can be read while it is downloaded.
 struct Part {
-    codec: Option<Compression>,
-    /// Its path in the output, if the master has sent that.
-    path: Option<String>,
+    /// Its path in the output.
+    path: String,
     pieces: Receiver<Bytes>,
     /// The unread rest of the latest piece.
     piece: Bytes,

@@ -24,8 +24,7 @@ pub(super) fn read(program: &str, channel: Client, job: &str) -> Result<Vec<Stri
         let mut jobs = JobsClient::new(channel);
         let mut lines = jobs.logs(request).await.ok()?.into_inner();
         while let Some(logged) = lines.message().await.ok()? {
-            // Workers of earlier releases do not set the line's kind, so accept every kind except `Printed`.
-            if logged.kind() != api::log_line::Kind::Printed
+            if logged.kind() == api::log_line::Kind::Note
                 && let Some(note) = logged.line.strip_prefix(NOTE)
             {
                 notes.insert(note.to_string());
