@@ -435,11 +435,10 @@ impl Store for Folder {
         check_version()?;
         let hidden = self.hidden(bytes.bytes()).map_err(fail)?;
         let last = beneath::file_name(name.as_str());
-        let mut lock = match FolderLock::take(|| self.above(name), Wait::No) {
+        let _lock = match FolderLock::take(|| self.above(name), Wait::No) {
             Err(e) if is_missing(&e) => return Err(changed()),
             lock => lock.map_err(fail)?,
         };
-        lock.include(last, Wait::No).map_err(fail)?;
 
         check_version()?;
         if let Some(access) = Access::of_file(&self.root.join(name.as_str())).map_err(fail)? {

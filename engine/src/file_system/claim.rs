@@ -22,7 +22,7 @@ use super::open_folder;
 const LOCK: &str = ".lock";
 /// Ends the name of a folder's [`Claim::spare`].
 const SPARE: &str = ".old";
-/// Maximum attempts to create something. An attempt fails if another process removes it before it is locked.
+/// Maximum attempts to create a file. An attempt fails if another process removes it before it is locked.
 const TRIES: usize = 100;
 
 /// A temporary folder that belongs to this process. Its owner removes or renames the folder, and then drops the claim.
@@ -30,8 +30,6 @@ const TRIES: usize = 100;
 pub(crate) struct Claim {
     folder: PathBuf,
     lock: Option<File>,
-    /// Earlier builds lock the folder itself, and remove the folders that they can lock.
-    _locked_folder: Option<File>,
 }
 
 impl Claim {
@@ -40,17 +38,11 @@ impl Claim {
 
     /// Creates a folder with a random name and the permissions `mode`.
     pub(crate) fn create(parent: &Path, prefix: &OsStr, suffix: &str, mode: u32) -> io::Result<Self> {
-        for _ in 0..TRIES {
-            let lock = create_locked(parent, prefix, &format!("{suffix}{LOCK}"), mode & 0o666)?;
-            let (lock, lock_path) = lock.keep()?;
-            let mut claim = Self { folder: lock_path.with_extension(""), lock: Some(lock), _locked_folder: None };
-            DirBuilder::new().mode(mode).create(&claim.folder)?;
-
-            if claim.lock_folder() && claim.folder.exists() {
-                return Ok(claim);
-            }
-        }
-        Err(keeps_vanishing())
+        let lock = create_locked(parent, prefix, &format!("{suffix}{LOCK}"), mode & 0o666)?;
+        let (lock, lock_path) = lock.keep()?;
+        let claim = Self { folder: lock_path.with_extension(""), lock: Some(lock) };
+        DirBuilder::new().mode(mode).create(&claim.folder)?;
+        Ok(claim)
     }
 
     /// Takes over the folders below `parent` whose processes have died. `is_ours` selects them by their names. Some may
@@ -72,17 +64,7 @@ impl Claim {
             Err(e) if e.kind() == io::ErrorKind::NotFound => None,
             Err(_) => return None,
         };
-
-        let mut claim = Self { folder, lock, _locked_folder: None };
-        if claim.lock_folder() { Some(claim) } else { None }
-    }
-
-    /// Returns `false` if another process has locked the folder itself.
-    fn lock_folder(&mut self) -> bool {
-        let Ok(folder) = open_to_lock(CWD, &self.folder, OFlags::DIRECTORY) else { return true };
-        let is_taken = matches!(folder.try_lock(), Err(TryLockError::WouldBlock));
-        self._locked_folder = Some(folder);
-        !is_taken
+        Some(Self { folder, lock })
     }
 
     pub(crate) fn folder(&self) -> &Path {
@@ -117,10 +99,6 @@ fn folder_name(entry: &OsStr) -> OsString {
     OsStr::from_bytes(folder.unwrap_or(entry)).into()
 }
 
-fn keeps_vanishing() -> io::Error {
-    io::Error::other("another process keeps removing it")
-}
-
 /// Creates a file with a random name and the permissions `mode`, and locks it. Where there are no locks it stays
 /// unlocked, but no other process can lock it either.
 ///
@@ -138,7 +116,7 @@ pub fn create_locked(parent: &Path, prefix: &OsStr, suffix: &str, mode: u32) -> 
             return Ok(file);
         }
     }
-    Err(keeps_vanishing())
+    Err(io::Error::other("another process keeps removing it"))
 }
 
 /// Locks a file of [`create_locked`].
@@ -160,12 +138,10 @@ mod tests {
         claims.map(|claim| claim.folder().file_name().unwrap().into()).collect()
     }
 
-    /// Another machine does not see the lock of the folder itself.
     #[test]
-    fn the_lock_file_alone_protects_a_folder() {
+    fn the_lock_file_protects_a_folder() {
         let parent = tempfile::tempdir().unwrap();
         let mut claim = Claim::create(parent.path(), "job-".as_ref(), "", 0o700).unwrap();
-        claim._locked_folder = None;
         assert_eq!(abandoned(parent.path()), [""; 0]);
 
         let name = claim.folder().file_name().unwrap().to_owned();
@@ -174,19 +150,10 @@ mod tests {
     }
 
     #[test]
-    fn folders_of_an_earlier_release_are_respected_and_respect_ours() {
+    fn a_folder_without_a_lock_file_is_abandoned() {
         let parent = tempfile::tempdir().unwrap();
-        let ours = Claim::create(parent.path(), "job-".as_ref(), "", 0o700).unwrap();
-        assert!(File::open(ours.folder()).unwrap().try_lock().is_err());
-
-        let theirs = parent.path().join("job-theirs");
-        fs::create_dir(&theirs).unwrap();
-        let lock = File::open(&theirs).unwrap();
-        lock.lock().unwrap();
-        assert_eq!(abandoned(parent.path()), [""; 0]);
-
-        lock.unlock().unwrap();
-        assert_eq!(abandoned(parent.path()), ["job-theirs"]);
+        fs::create_dir(parent.path().join("job-dead")).unwrap();
+        assert_eq!(abandoned(parent.path()), ["job-dead"]);
     }
 
     #[test]

@@ -30,7 +30,8 @@ pub enum Wait {
 #[derive(Debug)]
 pub struct FolderLock {
     folder: OwnedFd,
-    files: Vec<File>,
+    /// The locked file. Closing it releases the lock.
+    _file: File,
     is_exclusive: bool,
 }
 
@@ -56,7 +57,7 @@ impl FolderLock {
 
             let folder = open_folder()?;
             if is_still_named(&file, &folder, LOCK.as_ref()) {
-                return Ok(Self { folder, files: vec![file], is_exclusive: true });
+                return Ok(Self { folder, _file: file, is_exclusive: true });
             }
         }
     }
@@ -75,31 +76,7 @@ impl FolderLock {
         }
 
         refresh(&folder, Path::new(""));
-        Ok(Some(Self { folder, files: vec![file], is_exclusive: false }))
-    }
-
-    /// Also locks an entry of the folder, if it exists. Earlier builds know no lock file, and lock what they change. The
-    /// entry stays unlocked where keeping it open would disturb its replacement.
-    ///
-    /// # Errors
-    /// Fails if the entry cannot be locked.
-    pub fn include(&mut self, name: &str, wait: Wait) -> io::Result<()> {
-        if self.moves_open_files() {
-            return Ok(());
-        }
-
-        loop {
-            let file = match open_to_lock(&self.folder, name.as_ref(), OFlags::empty()) {
-                Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
-                file => file?,
-            };
-            lock(&file, wait)?;
-
-            if is_still_named(&file, &self.folder, name.as_ref()) {
-                self.files.push(file);
-                return Ok(());
-            }
-        }
+        Ok(Some(Self { folder, _file: file, is_exclusive: false }))
     }
 
     fn moves_open_files(&self) -> bool {
@@ -171,17 +148,14 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_keeps_out_writers_readers_and_earlier_releases() {
+    fn a_lock_keeps_out_writers_and_readers() {
         let folder = tempfile::tempdir().unwrap();
         let open = || open_folder(folder.path());
-        fs::write(folder.path().join("manifest"), "").unwrap();
         assert!(FolderLock::share(open().unwrap(), Wait::No).unwrap().is_none());
 
-        let mut lock = FolderLock::take(open, Wait::No).unwrap();
-        lock.include("manifest", Wait::No).unwrap();
+        let lock = FolderLock::take(open, Wait::No).unwrap();
         assert!(is_busy(FolderLock::take(open, Wait::No)));
         assert!(is_busy(FolderLock::share(open().unwrap(), Wait::No)));
-        assert!(File::open(folder.path().join("manifest")).unwrap().try_lock().is_err());
 
         drop(lock);
         assert!(!folder.path().join(LOCK).exists());
@@ -214,7 +188,9 @@ mod tests {
         let lock = FolderLock::take(open, Wait::No).unwrap();
         assert!(!FolderLock::remove_if_alone(open().unwrap()));
 
-        lock.files[0].unlock().unwrap();
+        // A holder that has died leaves its file behind.
+        drop(lock);
+        fs::write(folder.path().join(LOCK), "").unwrap();
         fs::write(folder.path().join("part"), "").unwrap();
         assert!(!FolderLock::remove_if_alone(open().unwrap()));
 

@@ -124,10 +124,7 @@ impl Checkpoint {
     /// Creates and locks the folder.
     pub(super) fn open(&self) -> Result<Kept<'_>, Error> {
         private::create_folder(&self.folder).map_err(Error::write("create the checkpoint", &self.folder))?;
-        let locked = FolderLock::take(|| open_folder(&self.folder), Wait::No).and_then(|mut lock| {
-            lock.include(".", Wait::No)?;
-            Ok(lock)
-        });
+        let locked = FolderLock::take(|| open_folder(&self.folder), Wait::No);
 
         // Go on without a lock where there is none. The digests detect what two jobs do to each other's files.
         if locked.as_ref().is_err_and(|e| e.kind() == io::ErrorKind::WouldBlock) {

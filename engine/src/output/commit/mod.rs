@@ -171,9 +171,7 @@ pub fn lock_output(open_folder: impl Fn() -> io::Result<OwnedFd>, wait: Wait) ->
         return Ok(None);
     }
 
-    let mut lock = FolderLock::take(open_folder, wait)?;
-    lock.include(SUCCESS, wait)?;
-    Ok(Some(lock))
+    FolderLock::take(open_folder, wait).map(Some)
 }
 
 /// Converts counters to `i64`. Reports and manifests use a signed type because scripts may decrement counters. Values

@@ -219,12 +219,11 @@ impl Staging {
             fs::create_dir_all(folder)?;
             file_system::open_folder(folder)
         };
-        let mut lock = FolderLock::take(create_and_open, Wait::Yes)?;
+        let lock = FolderLock::take(create_and_open, Wait::Yes)?;
 
         if file_system::is_empty(folder)? {
             self.create()?;
         }
-        lock.include(SUCCESS, Wait::Yes)?;
         Ok(lock)
     }
 
