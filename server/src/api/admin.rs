@@ -30,17 +30,14 @@ const ANY_VOTER: u64 = 0;
 
 /// Creates the service for a node. `gathering` and `token` are digests of the peer list and the cluster token that the
 /// master was started with, or 0.
-pub fn service<E: Env, S: StateMachine>(node: Node<E, S>, (gathering, token): (u64, u64)) -> AdminServer<impl Admin> {
-    forwarding(node, gathering, token, None)
-}
-
-/// Like [`service`]. With `channels`, a follower forwards membership changes to the leader, because a caller behind a
-/// port forward or a load balancer cannot reach the leader directly.
-pub(crate) fn forwarding<E: Env, S: StateMachine>(
+///
+/// A follower forwards membership changes to the leader through `channels`, because a caller behind a port forward or a
+/// load balancer cannot reach the leader directly.
+pub(crate) fn service<E: Env, S: StateMachine>(
     node: Node<E, S>,
     gathering: u64,
     token: u64,
-    channels: Option<Channels>,
+    channels: Channels,
 ) -> AdminServer<impl Admin> {
     AdminServer::new(Members { node, gathering, token, channels })
 }
@@ -49,7 +46,7 @@ struct Members<E: Env, S: StateMachine> {
     node: Node<E, S>,
     gathering: u64,
     token: u64,
-    channels: Option<Channels>,
+    channels: Channels,
 }
 
 impl<E: Env, S: StateMachine> Admin for Members<E, S> {
@@ -153,7 +150,7 @@ impl<E: Env, S: StateMachine> Members<E, S> {
 
         let leader = leadership.leader?;
         let within = grpc_status::deadline(headers.as_ref()).unwrap_or(TRANSFER_WITHIN * 2);
-        let client = Client::new(self.channels.clone()?, &leader.address, within);
+        let client = Client::new(self.channels.clone(), &leader.address, within);
         let client = client.with_bearer(headers.get("authorization").cloned());
         Some(Client { passed_on: true, ..client })
     }

@@ -103,7 +103,7 @@ impl Master {
             .add_service(files.service(master_services.clone()))
             .add_service(health::reflection()?)
             .add_service(peers::service(node.log().clone()))
-            .add_service(admin::forwarding(node.log().clone(), gathering, token, Some(channels.clone())))
+            .add_service(admin::service(node.log().clone(), gathering, token, channels.clone()))
             .add_service(master_services.workers())
             .add_service(masters::service(world.level(), node.clone()));
         Ok((Self { node, membership, apps, operator }, routes))

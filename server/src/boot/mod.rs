@@ -234,20 +234,7 @@ impl Node {
     ///
     /// # Errors
     /// Why the node did not start.
-    pub async fn start(
-        common: Common,
-        master: Option<(MasterPart, Apps)>,
-        worker: Option<(WorkerPart, Apps)>,
-        notes: Notes,
-    ) -> Result<Self, Error> {
-        Self::start_with(common, Network::default(), master, worker, notes).await
-    }
-
-    /// Like [`Node::start`], with settings for the network between the nodes.
-    ///
-    /// # Errors
-    /// Why the node did not start.
-    pub fn start_with(
+    pub fn start(
         common: Common,
         network: Network,
         master: Option<(MasterPart, Apps)>,

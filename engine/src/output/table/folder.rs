@@ -97,19 +97,11 @@ pub struct Staging {
 }
 
 impl Staging {
-    /// Like [`Staging::begin_with_scratch`], with the system's temporary folder.
-    ///
-    /// # Errors
-    /// Same as [`Staging::begin_with_scratch`].
-    pub fn begin(table: &Path) -> Result<Self, Error> {
-        Self::begin_with_scratch(table, &std::env::temp_dir())
-    }
-
     /// Creates the folder beside the table, or below `scratch` if the table is a volume of its own.
     ///
     /// # Errors
     /// Fails if the path exists and is not an output, or the hidden folder cannot be created.
-    pub fn begin_with_scratch(table: &Path, scratch: &Path) -> Result<Self, Error> {
+    pub fn begin(table: &Path, scratch: &Path) -> Result<Self, Error> {
         let real = table.canonicalize().unwrap_or_else(|_| table.into());
         let overwrite = true;
         if !file_system::is_mount_point(&real) {

@@ -41,9 +41,7 @@ impl<'f> Destination<'f> {
         }
 
         match flags.folder() {
-            Some(table) if flags.table.appends() => {
-                Ok(Self::Table(Staging::begin_with_scratch(table, &flags.options().scratch)?))
-            }
+            Some(table) if flags.table.appends() => Ok(Self::Table(Staging::begin(table, &flags.options().scratch)?)),
             _ => Ok(Self::Local(flags)),
         }
     }

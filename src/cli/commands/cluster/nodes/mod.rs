@@ -388,7 +388,7 @@ pub(super) fn run(program: &str, role: &str, entries: &[Entry], matches: &ArgMat
         let master = master.map(|part| (part, apps(entries)));
         let worker = worker.map(|part| (part, apps(&worker_apps)));
         let mut node = tokio::select! {
-            node = Node::start_with(common, network::network(matches), master, worker, notes) => node?,
+            node = Node::start(common, network::network(matches), master, worker, notes) => node?,
             () = &mut stop => return Ok(()),
         };
 
