@@ -93,7 +93,7 @@ impl Assignments {
             sometimes("a suspect runs alone");
             self.count_trial((task.job, task.stage(), task.partition));
         }
-        if assignment.level > cluster.old_level {
+        if assignment.level > cluster.first_level {
             sometimes("the feature level rises");
         }
         let mut input_jobs = spec.inputs.iter().filter_map(|input| commit::job_of(CLUSTER, input));

@@ -4,7 +4,6 @@
 //! Swarm testing (Groce et al., ISSTA 2012): a swarm plan has a random subset of the kinds of faults, because some
 //! faults hide bugs that others would reveal.
 
-use gristmill_cluster::control::limits::LEVEL;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
@@ -153,7 +152,7 @@ pub enum Fault {
         outage: u32,
     },
     /// A node restarts with the new release, which has the highest feature level and a different build of the apps. Has
-    /// an effect only in plans that set [`Plan::level`].
+    /// an effect only in plans that set [`Plan::is_old`].
     Upgrade { who: Target },
     /// Injects `fault` when a step of a job begins.
     InStep {
@@ -219,10 +218,10 @@ pub struct Plan {
     /// Whether limits and timeouts (knobs) are shrunk. The seed chooses which ones, and their values.
     #[serde(default)]
     pub knobs: bool,
-    /// If set, all nodes start with an earlier release, whose highest feature level is this value. Nodes that no fault
-    /// has upgraded are upgraded when the faults end.
+    /// Whether all nodes start with the previous release. Nodes that no fault has upgraded are upgraded when the faults
+    /// end.
     #[serde(default)]
-    pub level: Option<u32>,
+    pub is_old: bool,
     /// Whether workers are the pods of a pool, which the leader scales.
     #[serde(default)]
     pub pool: bool,
@@ -403,12 +402,12 @@ fn plans_of(kinds: u32, time: u32) -> impl Strategy<Value = Plan> {
     let work = (1..4_u8, 1..4_u8, 0..3_u8, prop_oneof![5 => Just(0), 1 => 1..4_u8], any::<bool>());
     let features = [0.33, 0.7, 0.25, 0.5, 0.6].map(prop::bool::weighted);
     let upgrades = prop::collection::vec((0..time, target()), 0..12);
-    let release = prop::option::weighted(0.2, (prop_oneof![1 => Just(1), 4 => 2..LEVEL], upgrades));
-    (cluster, work, faults, features, release).prop_map(move |(cluster, work, mut faults, features, release)| {
+    let upgrades = prop::option::weighted(0.2, upgrades);
+    (cluster, work, faults, features, upgrades).prop_map(move |(cluster, work, mut faults, features, upgrades)| {
         let (masters, workers, slots, speed, piece, age, copies) = cluster;
         let (users, jobs, quota, cores, rivals) = work;
         let [steps, knobs, pool, writer, auditor] = features;
-        let (level, upgrades) = release.unzip();
+        let is_old = upgrades.is_some();
         for (at, who) in upgrades.unwrap_or_default() {
             faults.push(Timed { at, fault: Fault::Upgrade { who } });
         }
@@ -428,7 +427,7 @@ fn plans_of(kinds: u32, time: u32) -> impl Strategy<Value = Plan> {
             rivals,
             steps,
             knobs,
-            level,
+            is_old,
             pool,
             writer,
             auditor,

@@ -24,7 +24,7 @@ pub fn run(seed: u64, workers: u32, tasks: u32, clock: fn() -> Duration) -> (Out
     let swarm = false;
     let large = true;
     let drawn = tree(seed, swarm, large).current();
-    let plan = Plan { age: 0, quota: 0, cores: 0, level: None, pool: false, writer: false, auditor: false, ..drawn };
+    let plan = Plan { age: 0, quota: 0, cores: 0, is_old: false, pool: false, writer: false, auditor: false, ..drawn };
     let plan = Plan { users: USERS, jobs: JOBS_OF_A_USER, slots: 2, speed: 200, piece: 1 << 20, ..plan };
 
     let jobs = u64::from(USERS * JOBS_OF_A_USER);

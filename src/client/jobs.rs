@@ -3,7 +3,6 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use gristmill_cluster::control::limits::TEAMS_LEVEL;
 use gristmill_cluster::control::spec;
 use gristmill_raft::net::Error as Outcome;
 use tokio::time::{Instant, sleep};
@@ -43,8 +42,8 @@ impl Client {
     /// Rejects a job that needs a higher feature level than the cluster has. Older masters would ignore the fields that
     /// they do not know, and so run a different job than requested.
     async fn check_level(&self, needed: u32) -> Result<(), Error> {
-        // No check is needed up to `TEAMS_LEVEL`: masters of every release know those fields and validate them.
-        if needed <= self.level.load(Relaxed).max(TEAMS_LEVEL) {
+        let lowest_level = 1;
+        if needed <= self.level.load(Relaxed).max(lowest_level) {
             return Ok(());
         }
 

@@ -2,8 +2,7 @@
 //! each name once, and task results refer to names by index. Values are signed, and stored as `u64` in two's
 //! complement.
 //!
-//! Below [`COUNTERS_LEVEL`], `apply` must truncate counters as earlier releases do. To avoid a silent loss, workers and
-//! the leader check the counters first, and fail the job if they would be truncated.
+//! Below [`COUNTERS_LEVEL`], `apply` must truncate counters as earlier releases did, so that their logs replay.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,41 +12,21 @@ use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1::{JobError, JobStatus, job_error::Reason};
 
 use super::job::Job;
-use super::limits::{COUNTER_BYTES, COUNTERS, COUNTERS_LEVEL};
+use super::limits::{COUNTERS, COUNTERS_LEVEL};
 use super::task::bounded_counters;
 
-/// Checks that a task's counters can be added to a job at this feature level. `known` are the names of the job's
-/// existing counters.
-pub(crate) fn check<'c>(
-    level: u32,
-    known: impl IntoIterator<Item = &'c str>,
-    reported: &'c [wire::Counter],
-) -> Result<(), String> {
+/// Checks that a task's counters can be added to a job. `known` are the names of the job's existing counters.
+pub(crate) fn check<'c>(known: impl IntoIterator<Item = &'c str>, reported: &'c [wire::Counter]) -> Result<(), String> {
     let reported_names = reported.iter().map(|counter| counter.name.as_str());
     let names: BTreeSet<&str> = known.into_iter().chain(reported_names).collect();
-    counters::check(&names).map_err(|e| e.to_string())?;
-    if level >= COUNTERS_LEVEL {
-        return Ok(());
-    }
-    if names.len() <= COUNTERS && reported.iter().all(suits_every_level) {
-        return Ok(());
-    }
-    Err(format!(
-        "negative counters, more than {COUNTERS}, and names of more than {COUNTER_BYTES} bytes need feature level \
-         {COUNTERS_LEVEL}; submit the job again once all masters are upgraded"
-    ))
-}
-
-/// Whether every feature level supports this counter: its name is short enough, and its value is not negative.
-pub(crate) fn suits_every_level(counter: &wire::Counter) -> bool {
-    counter.name.len() <= COUNTER_BYTES && counter.value.cast_signed() >= 0
+    counters::check(&names).map_err(|e| e.to_string())
 }
 
 impl Job {
     /// Like [`check`], for this job.
-    pub(super) fn check_counters(&self, level: u32, reported: &[wire::Counter]) -> Result<(), JobError> {
+    pub(super) fn check_counters(&self, reported: &[wire::Counter]) -> Result<(), JobError> {
         let error = |message| JobError { reason: Reason::TaskFailed.into(), message, ..Default::default() };
-        check(level, self.counter_names.iter().map(|name| &**name), reported).map_err(error)
+        check(self.counter_names.iter().map(|name| &**name), reported).map_err(error)
     }
 
     /// Replaces the names of a task's counters by their indices in the job.

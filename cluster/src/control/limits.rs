@@ -2,35 +2,28 @@
 
 use gristmill_engine::stats::heavy;
 
-/// The highest feature level whose commands this build understands. Raise it whenever a command is added or its effect
-/// changes.
+/// The highest feature level whose commands this build understands. Raise it when a command is added or its effect
+/// changes, but at most once in a release.
 pub const LEVEL: u32 = 11;
-/// The lowest feature level at which masters run jobs with steps.
-pub const STEPS_LEVEL: u32 = 2;
-/// The lowest feature level at which a job can restart on another build.
-pub const RESTART_LEVEL: u32 = 3;
-/// The lowest feature level at which counters may be negative, and have the limits in
-/// [`gristmill_engine::stats::counters`].
-pub const COUNTERS_LEVEL: u32 = 4;
-/// The lowest feature level that supports checkpoints, `max_running_tasks`, attached buckets and reserved workers.
-pub const TEAMS_LEVEL: u32 = 5;
-/// The lowest feature level at which jobs can append to a table.
-pub const APPEND_LEVEL: u32 = 6;
-/// The lowest feature level at which jobs can be streams and can use secrets.
-pub const STREAMS_LEVEL: u32 = 7;
-/// The lowest feature level at which a job's `concurrency` is divided among its tasks, and each step can require its
-/// own capabilities.
-pub const NEEDS_LEVEL: u32 = 8;
-/// The lowest feature level at which jobs can rebuild, redo and take care of a table.
-pub const CARE_LEVEL: u32 = 9;
-/// The lowest feature level at which a job keeps the figures of its functions, within the limits in
-/// [`gristmill_engine::stats::functions`].
-pub const FIGURES_LEVEL: u32 = 10;
+/// The lowest feature level at which a cluster with nodes of this build runs: that of the previous release.
+pub const PREVIOUS_LEVEL: u32 = LEVEL - 1;
 /// The lowest feature level at which a job can allow an empty result, and say what to do about deleted and unrecorded
 /// inputs of its table.
 pub const ACCIDENTS_LEVEL: u32 = 11;
 /// The lowest feature level at which a failed or cancelled job keeps the attempts that were running at its end.
 pub const INTERRUPTED_LEVEL: u32 = 11;
+
+// Only `apply` needs the next four levels: a log from an earlier release must replay to the state that it had then.
+/// The lowest feature level at which a job remembers that it must keep its build.
+pub const RESTART_LEVEL: u32 = 3;
+/// The lowest feature level at which counters have the limits in [`gristmill_engine::stats::counters`].
+pub const COUNTERS_LEVEL: u32 = 4;
+/// The lowest feature level with reserved workers, and at which the reason for a lost attempt can be corrected.
+pub const TEAMS_LEVEL: u32 = 5;
+/// The lowest feature level at which a job keeps the figures of its functions, within the limits in
+/// [`gristmill_engine::stats::functions`].
+pub const FIGURES_LEVEL: u32 = 10;
+
 /// How long a submission key is remembered, in milliseconds. During this time, a submission with the same key returns
 /// the existing job.
 pub const KEY_MS: u64 = 24 * 60 * 60 * 1000;

@@ -74,27 +74,13 @@ fn level_of_job(spec: &JobSpec) -> u32 {
         return limits::ACCIDENTS_LEVEL;
     }
 
-    let records_replacement = spec.replace_partitions && !spec.only_new.is_empty();
-    if spec.table.is_some() || records_replacement || takes_care(spec) {
-        return limits::CARE_LEVEL;
+    // Masters that are too old for this build would ignore these fields, and run another job than the one submitted.
+    let uses_table = appends(spec) || !spec.only_new.is_empty() || spec.table.is_some() || takes_care(spec);
+    let has_needs = spec.concurrency > 0 || !spec.step_needs.is_empty() || !spec.secrets.is_empty();
+    if uses_table || has_needs || spec.read_ahead > 0 {
+        return limits::PREVIOUS_LEVEL;
     }
-    if spec.concurrency > 0 || !spec.step_needs.is_empty() {
-        return limits::NEEDS_LEVEL;
-    }
-    if spec.read_ahead > 0 || !spec.secrets.is_empty() {
-        return limits::STREAMS_LEVEL;
-    }
-    if appends(spec) || !spec.only_new.is_empty() {
-        return limits::APPEND_LEVEL;
-    }
-    if !spec.checkpoint.is_empty() || spec.max_running_tasks > 0 {
-        return limits::TEAMS_LEVEL;
-    }
-    let writes_attached_bucket = folders(spec).any(|folder| !Name::scheme(folder).is_empty());
-    if writes_attached_bucket {
-        return limits::TEAMS_LEVEL;
-    }
-    if steps(spec).is_some() { limits::STEPS_LEVEL } else { 1 }
+    1
 }
 
 /// Checks the specs of a job and of the jobs after it in the sequence.

@@ -56,8 +56,8 @@ impl Workers {
     /// build that a pool's newest workers offer, then the build that the most workers offer, then the first by name. If
     /// no live worker qualifies, chooses a build for which a pool can start workers.
     pub(super) fn build_of(&self, level: u32, app: &str, wanted: &str, requires: &[String]) -> Option<String> {
-        // Below `TEAMS_LEVEL`, ignore the `RESERVED` capability. Older masters do not know it, and all replicas must
-        // choose the same build.
+        // Below `TEAMS_LEVEL`, ignore the `RESERVED` capability. Masters of that time did not know it, and a
+        // replay of their log must choose the same build.
         let is_able = |offered: &[String]| {
             if level >= TEAMS_LEVEL { suits(offered, requires) } else { has_all(offered, requires) }
         };

@@ -292,11 +292,6 @@ impl Apps {
         self.entries.keys().map(offer).collect()
     }
 
-    /// Whether `build` is the digest of the build that contains these apps.
-    pub(crate) fn is_build(&self, build: &str) -> bool {
-        self.build == build
-    }
-
     /// All apps, by name.
     pub fn entries(&self) -> &BTreeMap<String, Entry> {
         &self.entries

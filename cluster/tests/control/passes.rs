@@ -105,7 +105,7 @@ fn a_pass_that_is_proposed_again_starts_once() {
     let running = reach(&mut world, job, PASSES[0], JobState::Completed);
     world.commit("system", Action::ArchiveJob(wire::ArchiveJob { job: running.id, history: vec![7; 16].into() }));
     assert_eq!(world.commit_command(&first), Outcome::Accepted(wire::Accepted { already: true }));
-    assert_eq!((first.level, pass(&world, job)), (2, None));
+    assert_eq!(pass(&world, job), None);
 }
 
 #[test]

@@ -108,9 +108,6 @@ pub struct TaskPlan {
 impl TaskPlan {
     /// Merges the tasks of small files into tasks of up to `target` bytes, if this is a job of user code that allows
     /// it. The code still maps each file separately, so the output is the same.
-    ///
-    /// Use this only if the workers run the same build as the planner: earlier releases would pass all files of a task
-    /// to one mapper.
     pub fn share_tasks(&mut self, target: u64) {
         if !self.shareable {
             return;

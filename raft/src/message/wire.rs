@@ -199,10 +199,7 @@ pub(crate) struct Ballot {
     pub(crate) vote: Option<Vote>,
     #[prost(message, optional, tag = "2")]
     last: Option<LogId>,
-    /// Whether `transfer_from` is set. Only masters of earlier releases read this flag. Those masters never send
-    /// `transfer_from`, so their leadership transfers are treated as ordinary elections.
-    #[prost(bool, tag = "3")]
-    transfer: bool,
+    // Tag 3 is reserved: the previous release sends a flag with it.
     /// The vote of the leader that hands its leadership to the candidate.
     #[prost(message, optional, tag = "4")]
     transfer_from: Option<Vote>,
@@ -213,7 +210,6 @@ impl<Rt: AsyncRuntime> From<&VoteRequest<Types<Rt>>> for Ballot {
         Self {
             vote: Some((&request.vote).into()),
             last: request.last_log_id.as_ref().map(Into::into),
-            transfer: request.leadership_transfer_from.is_some(),
             transfer_from: request.leadership_transfer_from.as_ref().map(Into::into),
         }
     }

@@ -13,3 +13,4 @@ pub mod raw;
 pub(crate) mod routes;
 pub mod transport;
 pub mod wire;
+pub(crate) mod worker_level;

@@ -12,7 +12,7 @@ use tonic::metadata::MetadataMap;
 /// Name of the object with the id.
 const OBJECT: &str = ".gristmill/store-id";
 /// Header with the id in hexadecimal. It is empty if the worker's store has no id.
-const HEADER: &str = "gristmill-store";
+pub(crate) const HEADER: &str = "gristmill-store";
 /// Length of an id, in bytes.
 const ID_BYTES: u64 = 16;
 
@@ -48,8 +48,8 @@ pub(crate) async fn add_header(store: &impl Store, headers: &mut MetadataMap) {
     }
 }
 
-/// The reason to refuse a registering worker, if its store lacks the masters' id. Workers of earlier releases send no
-/// header, and are accepted.
+/// The reason to refuse a registering worker, if its store lacks the masters' id. A worker whose store does not
+/// respond is accepted.
 pub(crate) async fn refusal(store: &impl Store, headers: &MetadataMap) -> Option<String> {
     let theirs = headers.get(HEADER)?;
     let ours = create(store).await.ok()?;

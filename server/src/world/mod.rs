@@ -30,8 +30,8 @@ use tonic::{Request, Status};
 use super::Production;
 use super::store::{Shared, identity};
 use crate::net::channels::{Channels, Lane};
-use crate::net::grpc_status;
 use crate::net::raw::Raw;
+use crate::net::{grpc_status, worker_level};
 use cores::Cores;
 use load::Gauge;
 
@@ -250,6 +250,7 @@ impl Net for Grpcs {
                 let path = PathAndQuery::from_static(method.path());
                 let mut request = grpc_status::request(request, within);
                 if method == Method::Register {
+                    worker_level::add_header(request.metadata_mut());
                     identity::add_header(&store, request.metadata_mut()).await;
                 }
                 let answer = masters.routed(request, |request| client.unary(request, path, Raw)).await;

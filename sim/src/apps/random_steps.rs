@@ -24,7 +24,7 @@ const ROUNDS: u64 = 4;
 /// Counts the numbers that a round changes. Repetition stops after a round that leaves it at zero. Its name sorts after
 /// all names in `COUNTERS`.
 const SHRUNK: &str = "shrunk";
-/// Names of 130 filler counters, which is more than a cluster below feature level 4 keeps.
+/// Names of 130 filler counters, which is more than a running attempt reports.
 static COUNTERS: LazyLock<Vec<String>> = LazyLock::new(|| (0..130).map(|n| format!("counter-{n}")).collect());
 
 type Dataset = chain::Dataset<u64>;

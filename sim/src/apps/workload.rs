@@ -42,11 +42,10 @@ pub(crate) fn workload(seed: u64, plan: &Plan) -> Workload {
         Some(reading(random_steps::test(random), CHANGING, changing))
     };
 
-    // The folder or bucket that holds the inputs. Runs that start on an earlier release use neither, because those
-    // clusters have no attached buckets.
+    // The folder or bucket that holds the inputs.
     let root = match below(random, 6) {
-        0 if plan.level.is_none() => "shared/",
-        1 if plan.level.is_none() => "s3://lake/",
+        0 => "shared/",
+        1 => "s3://lake/",
         _ => "",
     };
 

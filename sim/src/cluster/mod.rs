@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use gristmill_cluster::control::limits::LEVEL;
+use gristmill_cluster::control::limits::{LEVEL, PREVIOUS_LEVEL};
 use gristmill_cluster::node::env::Apps;
 use gristmill_cluster::node::master::MasterNode;
 use gristmill_cluster::node::worker::{self, Worker};
@@ -87,8 +87,8 @@ pub(crate) struct Cluster {
     pub(crate) machines: Vec<Machine>,
     old_apps: ReleaseApps,
     new_apps: ReleaseApps,
-    /// The feature level of the earlier release.
-    pub(crate) old_level: u32,
+    /// The feature level with which the cluster began.
+    pub(crate) first_level: u32,
     /// The simulated Kubernetes, in runs whose workers are pods.
     pub(crate) kubernetes: Option<Arc<Kubernetes>>,
     /// Faults to inject when a step begins: the step's number, the delay in milliseconds, and the fault.
@@ -153,7 +153,7 @@ impl Cluster {
         let machines: Vec<Machine> = masters.chain((0..workers).map(Machine::worker)).collect();
         for machine in &machines {
             network.place(&machine.address, machine.node);
-            machine.is_old.store(plan.level.is_some(), Relaxed);
+            machine.is_old.store(plan.is_old, Relaxed);
         }
 
         if plan.pool {
@@ -181,7 +181,7 @@ impl Cluster {
             machines,
             old_apps: ReleaseApps::new(workload, "old"),
             new_apps: ReleaseApps::new(workload, "new"),
-            old_level: plan.level.unwrap_or(LEVEL),
+            first_level: if plan.is_old { PREVIOUS_LEVEL } else { LEVEL },
             kubernetes,
             in_step: Mutex::default(),
             is_healed: AtomicBool::new(false),
@@ -281,7 +281,7 @@ impl Cluster {
             store: self.store.seen_by(self.seed, machine.node),
             scratch,
             apps: apps.clone(),
-            level: if is_old { self.old_level } else { LEVEL },
+            level: if is_old { PREVIOUS_LEVEL } else { LEVEL },
             speed: self.speed,
             piece: self.piece,
             points: self.points.clone(),

@@ -97,7 +97,7 @@ impl Kubernetes {
 
         // Add the `SPOT` pool only if knobs shorten the timeouts. Otherwise the leader would wait minutes for its
         // workers.
-        let may_have_spot_pool = is_varied && plan.knobs && plan.level.is_none();
+        let may_have_spot_pool = is_varied && plan.knobs && !plan.is_old;
         if may_have_spot_pool && roll(2) == 0 {
             pools.push(Pool { priority: 2, ..pool(SPOT, 100) });
         }

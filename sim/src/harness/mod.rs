@@ -256,7 +256,7 @@ impl Test {
             cores: 0,
             rivals: false,
             steps: false,
-            level: None,
+            is_old: false,
             writer: false,
             auditor: false,
             ..drawn

@@ -34,7 +34,7 @@ use futures_util::FutureExt as _;
 use gristmill_cluster::store::{Memory, Name, Store as _, list_all};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use no_loss::{NEEDS_UPGRADE, UNSERVED};
+pub(crate) use no_loss::UNSERVED;
 pub(crate) use no_phantoms::number_of_history;
 pub(crate) use reports::{is_plausible, same};
 

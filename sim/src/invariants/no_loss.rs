@@ -22,8 +22,6 @@ const BROKEN: &str = "was different when it ran again";
 /// Error texts of a job whose empty input would replace rows, and of one that has skipped all records.
 pub(super) const EMPTY_INPUT: &str = "an input has no records";
 pub(super) const UNREADABLE: &str = "all records of an input or a step were skipped";
-/// Error text of a job that needs a higher feature level.
-pub(crate) const NEEDS_UPGRADE: &str = "once all masters are upgraded";
 
 pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
     let keys_are_unexpired = run.users.keys_are_unexpired();
@@ -48,7 +46,6 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
             (!submission.allows_empty && may_skip_all, UNREADABLE),
             (may_be_taken, UNPUBLISHED),
             (run.users.inputs.have_changed(submission), CHANGED),
-            (ledger.is_old, NEEDS_UPGRADE),
             (submission.build == "old", UNSERVED),
             (submission.growth == Some(Growth::OnlyNew), OVERTAKEN),
             (run.cluster.causes.touch_now(&[Cause::Rival]), OUTDATED),

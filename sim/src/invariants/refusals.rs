@@ -36,7 +36,6 @@ fn has_reason(refusal: &Refusal, ledger: &Ledger) -> bool {
         // A submission whose key was accepted before must return the existing job, and must never be rejected.
         _ if refusal.is_taken => false,
         Code::NotFound => refusal.submission.lacks_input(),
-        Code::Invalid => ledger.is_old && refusal.submission.has_passes() && refusal.why.contains(super::NEEDS_UPGRADE),
         // A submission whose answer was lost may have created a job that holds the output name or uses up the quota.
         Code::Limit | Code::Conflict | Code::Output if ledger.max_unknown_jobs > 0 => true,
         Code::Output if refusal.submission.is_obstructed => true,

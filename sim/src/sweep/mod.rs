@@ -44,7 +44,7 @@ const PLAN: Plan = Plan {
     rivals: false,
     steps: false,
     knobs: false,
-    level: None,
+    is_old: false,
     pool: false,
     writer: false,
     auditor: false,

@@ -10,7 +10,6 @@ use super::requests::{Master, Request};
 use super::session::Failed;
 use super::{User, administrator};
 use crate::causes::{Cause, LEADER_FAULTS};
-use crate::invariants::NEEDS_UPGRADE;
 
 /// How many times to send a request that is not carried out, for example because the master is not the leader.
 const TRIES: usize = 3;
@@ -120,7 +119,7 @@ impl User {
             Code::Unauthenticated => is_revoked || causes.touch_now(&[Cause::Keys, Cause::Clock]),
             Code::Denied => is_revoked,
             Code::Limit => !self.is_undisturbed(),
-            _ => why.contains(NEEDS_UPGRADE),
+            _ => false,
         };
 
         let _ = self.expect(has_cause, &format!("{call} is rejected as {code:?} ({why})"), request);

@@ -33,7 +33,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use gristmill_cluster::control::limits::RESTART_LEVEL;
 use gristmill_proto::v1 as api;
 use gristmill_proto::v1::JobState;
 use openraft_rt::AsyncRuntime as _;
@@ -139,7 +138,7 @@ pub(crate) struct Ledger {
     pub(crate) has_rested: bool,
     /// The mismatch that the latest census found, if any.
     pub(crate) wrong_census: Option<String>,
-    /// Whether the cluster began with an earlier release.
+    /// Whether the cluster began with the previous release.
     pub(crate) is_old: bool,
     /// The masters' job list at the end of the run.
     pub(crate) listed: BTreeMap<String, JobState>,
@@ -175,12 +174,11 @@ impl Users {
         let ledger = Ledger {
             quota: plan.quota.into(),
             rate: if seed.is_multiple_of(11) && !workload.is_calm { 3 } else { 0 },
-            is_old: plan.level.is_some(),
+            is_old: plan.is_old,
             ..Ledger::default()
         };
         let has_large = cluster.workers().any(|worker| !cluster.capabilities(worker.node).is_empty());
-        let features =
-            Features { has_large, is_new: plan.level.is_none(), keeps_builds: cluster.old_level >= RESTART_LEVEL };
+        let features = Features { has_large, is_new: !plan.is_old };
         let inputs = Arc::new(Inputs::new(workload));
         let workload = Arc::new(workload.clone());
         Self { cluster, seed, rivals: plan.rivals, features, workload, inputs, ledger: Arc::new(Mutex::new(ledger)) }

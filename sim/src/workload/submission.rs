@@ -37,8 +37,6 @@ pub(super) struct Features {
     pub(super) has_large: bool,
     /// The cluster has the highest feature level from the start.
     pub(super) is_new: bool,
-    /// The cluster's feature level is high enough to remember that a job is pinned to a build.
-    pub(super) keeps_builds: bool,
 }
 
 /// The jobs of a run.
@@ -180,7 +178,7 @@ impl Workload {
         let is_pinned = roll(pinned_one_in) == 0;
         if is_pinned && features.is_new {
             submission.build = "new";
-        } else if is_pinned && features.keeps_builds {
+        } else if is_pinned {
             submission.build = "old";
         }
 

@@ -78,7 +78,8 @@ fn a_part_that_is_damaged_before_its_upload_is_written_again() {
     for seed in 0..3 {
         let mut case = Case::from_seed(seed, true, false);
         let damage = |after| Timed { at: 0, fault: Fault::Point { point: "output-damaged".into(), after } };
-        (case.plan.faults, case.plan.level) = ([1, 2, 3, 4].map(damage).into(), None);
+        case.plan.faults = [1, 2, 3, 4].map(damage).into();
+        case.plan.is_old = false;
         let outcome = case.run();
         assert!(outcome.events.iter().any(|event| event.what.ends_with("is damaged")), "seed {seed}");
         assert!(outcome.violations.is_empty(), "seed {seed}: {:#?}", outcome.violations);

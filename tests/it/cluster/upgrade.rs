@@ -1,7 +1,7 @@
 //! A rolling upgrade: masters of an old and a new build in one cluster, while jobs run. The new build is the same
 //! program with a higher feature level.
 
-use gristmill_cluster::control::limits::{LEVEL, STEPS_LEVEL};
+use gristmill_cluster::control::limits::{LEVEL, PREVIOUS_LEVEL};
 use rustix::process::Signal;
 
 use super::nodes::{Cluster, Node, parts, run_local, texts};
@@ -64,22 +64,51 @@ fn the_feature_level_rises_with_the_last_master_and_locks_out_old_builds() {
     watch.end();
 }
 
-/// Masters of feature level 1 ignore `App.steps`, so the job must not reach their log.
+#[test]
+#[ignore = "slow"]
+fn a_cluster_two_levels_behind_is_upgraded_only_as_a_whole() {
+    let mut cluster = Cluster::on(Folder::timed("election=300,lease=10000,level=500"), None, 3, 1);
+    let folder = cluster.folder.path().to_path_buf();
+    let new = LEVEL + 2;
+
+    cluster.masters[0].kill();
+    cluster.masters[0].set("GRISTMILL_LEVEL", &new.to_string());
+    cluster.masters[0].spawn(&folder);
+    assert_eq!(cluster.masters[0].wait(), Some(1));
+    assert!(cluster.masters[0].has_said("stop all masters and workers, upgrade them, and start them again"));
+    assert_eq!(level(&mut cluster), u64::from(LEVEL));
+
+    for master in &mut cluster.masters[1..] {
+        master.kill();
+        master.set("GRISTMILL_LEVEL", &new.to_string());
+    }
+    // The third master is still down, and may come back with the previous release.
+    for master in &mut cluster.masters[..2] {
+        master.begin(&folder);
+    }
+    until("the level of the previous release", || level(&mut cluster) == u64::from(new - 1));
+
+    cluster.masters[2].begin(&folder);
+    until("the new feature level", || level(&mut cluster) == u64::from(new));
+    texts(&cluster.folder, 100);
+    let job = cluster.submit("wordcount books/ -o out");
+    cluster.complete(&job);
+}
+
+/// Masters of the previous release would ignore the flag, so the refusal must come from the client.
 #[test]
 fn a_job_is_refused_below_its_feature_level() {
     let folder = Folder::new();
-    let mut node = Node::start(&folder, "serve", "data", "--processes isolated");
+    let mut node = Node::start(&folder, "serve", "data", "");
     node.kill();
     std::fs::remove_dir_all(&node.data).unwrap();
-    node.set("GRISTMILL_LEVEL", &(STEPS_LEVEL - 1).to_string());
+    node.set("GRISTMILL_LEVEL", &PREVIOUS_LEVEL.to_string());
     node.begin(folder.path());
     folder.file("store/in", "a\n");
-    folder.file("job.py", "steps = [step(map=lambda _, line: [(line, 1)])]");
-    let done = folder.run(&format!("submit python job.py in -o out --at {}", node.address));
-    assert!(done.code == Some(1) && done.err.contains("once all masters are upgraded"), "{done:?}");
-    // Masters of 0.1.0 would ignore this flag, so the refusal must come from the client.
-    let done = folder.run(&format!("submit wordcount in -o out --append --at {}", node.address));
-    assert!(done.code == Some(1) && done.err.contains("needs feature level 6, but the cluster has"), "{done:?}");
+
+    let done = folder.run(&format!("submit wordcount in -o out --allow-empty --at {}", node.address));
+    let refusal = format!("needs feature level {LEVEL}, but the cluster has {PREVIOUS_LEVEL}");
+    assert!(done.code == Some(1) && done.err.contains(&refusal), "{done:?}");
 }
 
 /// Two steps. The second waits while the file GATE exists.

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use gristmill_cluster::control::limits::LEVEL;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::workers_client::WorkersClient;
 use serde_json::{Value, json};
@@ -44,7 +45,9 @@ async fn works(channel: Channel, pod: String, uid: String, index: usize) {
         ..Default::default()
     };
     loop {
-        let Ok(known) = client.register(register.clone()).await else {
+        let mut request = tonic::Request::new(register.clone());
+        request.metadata_mut().insert("gristmill-level", LEVEL.into());
+        let Ok(known) = client.register(request).await else {
             // There is no leader for a moment.
             tokio::time::sleep(HEARTBEAT).await;
             continue;

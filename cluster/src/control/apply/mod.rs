@@ -210,9 +210,6 @@ impl State {
 /// The feature level that a node needs to apply a command.
 pub(crate) fn level(action: &Action) -> u32 {
     match action {
-        Action::StartPass(_) => limits::STEPS_LEVEL,
-        Action::RestartJob(_) => limits::RESTART_LEVEL,
-        Action::ReadParts(_) => limits::STREAMS_LEVEL,
         Action::NoteInterrupted(_) => limits::INTERRUPTED_LEVEL,
         Action::SubmitJob(wire::SubmitJob { spec: Some(spec), .. }) => super::spec::level(spec),
         _ => 1,

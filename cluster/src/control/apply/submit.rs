@@ -68,8 +68,7 @@ impl State {
         let mut job = Job::new(cx.index, cx.principal.clone(), Arc::new(spec), cx.now_ms);
         job.retry_of = retry_of;
 
-        // Below `RESTART_LEVEL`, some masters may not know `keeps_build`. Leave it unset then, so that all replicas
-        // agree.
+        // A replay of a log from below `RESTART_LEVEL` must leave `keeps_build` unset, as its masters did.
         let must_keep_build = names_build || job.is_stream();
         job.keeps_build = must_keep_build && self.level >= limits::RESTART_LEVEL;
         self.jobs.enter(&job);

@@ -74,7 +74,7 @@ impl Jobs {
         let needs_check = is_wanted && cx.level >= limits::COUNTERS_LEVEL;
         if needs_check
             && let What::Done(done) = &what
-            && let Err(error) = job.check_result(cx.level, task, done)
+            && let Err(error) = job.check_result(task, done)
         {
             self.end(cx, task.job, JobState::Failed, Some(error));
             return Verdict::Late;
@@ -116,8 +116,8 @@ impl Jobs {
 
 impl Job {
     /// Returns the error with which the job must fail instead of accepting this result.
-    fn check_result(&self, level: u32, task: TaskId, done: &wire::Done) -> Result<(), JobError> {
-        self.check_counters(level, &done.counters)?;
+    fn check_result(&self, task: TaskId, done: &wire::Done) -> Result<(), JobError> {
+        self.check_counters(&done.counters)?;
         self.check_stream(task, done)
     }
 

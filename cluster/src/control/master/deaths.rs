@@ -22,7 +22,7 @@ use super::outbox::Outbox;
 use super::scheduler::Scheduler;
 use crate::control::history::task_name;
 use crate::control::ids::{AttemptId, TaskId};
-use crate::control::limits::{FAILURES, TEAMS_LEVEL};
+use crate::control::limits::FAILURES;
 use crate::control::state::State;
 
 /// Blame score for one death. A container crash scores higher than a worker that just stops polling (`SILENCE`), whose
@@ -125,11 +125,9 @@ impl Blamer<'_> {
         let Some(departure) = self.departures.workers.get_mut(&id) else { return };
         departure.is_explained = true;
         let gone = wire::Gone { why: format!("its worker is gone: {why}"), worker: departure.name.clone() };
-        if self.state.level() >= TEAMS_LEVEL {
-            for unfinished in &departure.attempts {
-                let change = self.scheduler.task_change(unfinished.task, id, What::Gone(gone.clone()));
-                self.outbox.add_change(change);
-            }
+        for unfinished in &departure.attempts {
+            let change = self.scheduler.task_change(unfinished.task, id, What::Gone(gone.clone()));
+            self.outbox.add_change(change);
         }
         self.blame(id, why, blame);
     }

@@ -148,7 +148,7 @@ impl Reports<'_> {
 
         if let End::Done(done) = end
             && let Some(job) = self.state.job(task.job)
-            && let Err(error) = job.check_counters(self.state.level(), &done.counters)
+            && let Err(error) = job.check_counters(&done.counters)
         {
             self.operations().fail(task.job, error);
             return Some(attempt);

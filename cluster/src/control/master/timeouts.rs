@@ -10,7 +10,6 @@ use super::outbox::{Outbox, Proposal};
 use super::pool::Notices;
 use super::scheduler::Scheduler;
 use super::{Config, Now};
-use crate::control::limits::RESTART_LEVEL;
 use crate::control::state::State;
 
 /// Finds the jobs that have waited too long.
@@ -52,9 +51,8 @@ impl Watchdog<'_> {
 
         let since = *job.unserved_since.get_or_insert(now);
         let restart_at = since.max(job.restart_proposed_at) + self.config.lease;
-        let may_restart = now >= restart_at && self.state.level() >= RESTART_LEVEL;
         let submitted_id = record.parent().unwrap_or(id);
-        if may_restart
+        if now >= restart_at
             && let Some(submitted_job) = self.state.job(submitted_id)
             && let Some(build) = self.state.workers.other_build(self.state.level(), submitted_job)
         {

@@ -89,10 +89,16 @@ impl<E: MasterEnv> Consensus<E> {
 
     /// Builds a command. Fails if it needs a higher feature level than the cluster has.
     fn command(&self, who: &Principal, action: Action) -> Result<wire::Command, CallError> {
+        let state = self.state();
+        if super::level::is_outdated(&state, &self.env) && !matches!(action, Action::RaiseLevel(_)) {
+            // The leader is about to raise the level, so the caller should try again as it does during an election.
+            return Err(self.not_leader());
+        }
+
         let now_ms = self.env.wall_ms();
         let level = crate::control::apply::level(&action);
         let lowest_level = 1;
-        let cluster_level = self.state().level().max(lowest_level);
+        let cluster_level = state.level().max(lowest_level);
         if level > cluster_level {
             let why = format!("this needs feature level {level}, which the cluster gets once all masters are upgraded");
             return Err(CallError::Refused(why));

@@ -154,7 +154,7 @@ impl<E: MasterEnv> Driver<E> {
         self.changes.take();
         // This read waits until everything that earlier leaders committed is applied here.
         let Ok(state) = self.log.read(|replica| replica.state.clone()).await else { return };
-        if self.log.leadership().term != leadership.term {
+        if self.log.leadership().term != leadership.term || super::level::is_outdated(&state, &self.env) {
             return;
         }
 
@@ -217,7 +217,7 @@ impl<E: MasterEnv> Driver<E> {
             let (changes, state) = self.log.read_stale(|replica| (self.changes.take(), replica.state.clone()));
             let changes = changes.unwrap_or_else(|| all_changes(leading.master.state(), &state));
 
-            // Jobs may wait for a higher level, which no `Change` reports.
+            // No `Change` reports a higher level.
             if changes.is_empty() && state.level() == leading.master.state().level() {
                 return;
             }

@@ -107,13 +107,7 @@ impl<E: MasterEnv> Inner<E> {
     }
 
     pub(super) fn feature_level(&self) -> FeatureLevel<'_, E> {
-        FeatureLevel {
-            env: &self.env,
-            log: &self.log,
-            consensus: &self.consensus,
-            driver: &self.driver,
-            stop: &self.stop,
-        }
+        FeatureLevel { env: &self.env, log: &self.log, consensus: &self.consensus, driver: &self.driver }
     }
 
     pub(super) fn backups(&self) -> Backups<'_, E> {

@@ -141,9 +141,7 @@ impl<E: MasterEnv> Operations<E> {
                 divided = division.for_slots(divided, slots, is_fetched).map_err(indivisible)?;
             }
 
-            if env.apps().is_build(&app.build) {
-                divided.share_tasks(target);
-            }
+            divided.share_tasks(target);
             Ok((divided, tasks.lines_per_task()))
         });
 

@@ -52,7 +52,7 @@ use std::time::Duration;
 
 use gristmill_engine::knob;
 use gristmill_raft::node::Disks;
-use gristmill_raft::runtime::AsyncRuntime;
+use gristmill_raft::runtime::{AsyncRuntime, Select2};
 use gristmill_raft::{Identity, Node};
 
 pub use error::{ApiError, Code};
@@ -200,9 +200,6 @@ impl<E: MasterEnv> MasterNode<E> {
     /// Leads whenever this node is elected, until the node ends. Returns the reason why it ended.
     pub async fn run(&self) -> String {
         let inner = self.inner.clone();
-        drop(E::Rt::spawn(async move { inner.feature_level().maintain().await }));
-
-        let inner = self.inner.clone();
         drop(E::Rt::spawn(async move { inner.first_user().maintain().await }));
 
         let inner = self.inner.clone();
@@ -213,7 +210,11 @@ impl<E: MasterEnv> MasterNode<E> {
             drop(E::Rt::spawn(async move { inner.pools().maintain(&*pods).await }));
         }
 
-        self.inner.driver.run(&self.inner.stop).await
+        let feature_level = self.inner.feature_level();
+        match E::Rt::select2(self.inner.driver.run(&self.inner.stop), feature_level.maintain()).await {
+            Select2::First(why) => why,
+            Select2::Second(old_master) => old_master.to_string(),
+        }
     }
 
     /// Transfers leadership if this node has it, and stops.

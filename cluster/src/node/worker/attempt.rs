@@ -198,9 +198,7 @@ impl<E: Env> Inner<E> {
             _ => store_failure(e),
         })?;
 
-        // Fail if the counters exceed the limits of the cluster's feature level, because a leader of an earlier release
-        // would truncate them.
-        counters::check(assignment.level, [], &done.counters).map_err(|e| failure(Cause::App, e))?;
+        counters::check([], &done.counters).map_err(|e| failure(Cause::App, e))?;
         Ok(wire::Done { functions: controls.figures(), ..done })
     }
 

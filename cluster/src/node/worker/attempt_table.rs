@@ -17,7 +17,6 @@ use prost::Message as _;
 
 use super::journal::StoredJournal;
 use super::tasklog::TaskLog;
-use crate::control::limits::FIGURES_LEVEL;
 use crate::control::limits::SLOTS;
 use crate::node::rpc::MAX_MESSAGE_BYTES;
 
@@ -52,8 +51,8 @@ pub(crate) struct Controls {
     pub(crate) counters: Arc<Mutex<Vec<proto::Counter>>>,
     /// For a map: the part of its input with which its code has finished, if the code says so.
     pub(super) processed_ppm: Arc<Mutex<Option<u32>>>,
-    /// What the functions of a Dataset have done so far. `None` if the cluster's feature level does not keep that.
-    pub(super) functions: Option<Arc<Mutex<Vec<FunctionFigures>>>>,
+    /// What the functions of a Dataset have done so far.
+    pub(super) functions: Arc<Mutex<Vec<FunctionFigures>>>,
     pub(crate) log: TaskLog,
     /// The attempt's journal, if its job has a checkpoint.
     pub(super) journal: Option<Arc<StoredJournal>>,
@@ -64,7 +63,7 @@ pub(crate) struct Controls {
 
 impl Controls {
     pub(super) fn figures(&self) -> Vec<FunctionFigures> {
-        self.functions.as_ref().map(|functions| lock(functions).clone()).unwrap_or_default()
+        lock(&self.functions).clone()
     }
 }
 
@@ -303,8 +302,7 @@ impl AttemptTable {
             }
 
             let share = Share { held: assignment.share, total: 0 };
-            let functions = if assignment.level >= FIGURES_LEVEL { Some(Arc::default()) } else { None };
-            let controls = Controls { share, functions, ..Controls::default() };
+            let controls = Controls { share, ..Controls::default() };
             // Track the parent job too, because its datasets stay in the cache after their pass has ended.
             for job in [task.job, assignment.parent] {
                 if job != 0 {

@@ -16,8 +16,8 @@ use gristmill_proto::v1::log_line::Kind as LineKind;
 use super::attempt_table::{Controls, Share};
 use super::journal::StoredJournal;
 use super::tasklog::TaskLog;
-use crate::control::limits::COUNTERS;
-use crate::control::{counters, figures};
+use crate::control::figures;
+use crate::control::limits::{COUNTER_BYTES, COUNTERS};
 use crate::node::NOTE;
 use crate::node::env::Env;
 use crate::node::secrets::Mask;
@@ -43,7 +43,7 @@ pub(super) struct Meter {
     counters: Arc<Mutex<Vec<wire::Counter>>>,
     so_far: Mutex<LiveCounters>,
     processed_ppm: Arc<Mutex<Option<u32>>>,
-    functions: Option<Arc<Mutex<Vec<FunctionFigures>>>>,
+    functions: Arc<Mutex<Vec<FunctionFigures>>>,
     /// The figures of each slice or small file that this attempt has mapped. `functions` holds their sum.
     reported_figures: Mutex<TaskFigures>,
     /// The range of the task's overall progress that this meter covers, in parts per million.
@@ -113,7 +113,6 @@ impl Observer for Meter {
     }
 
     fn functions(&self, task: &str, reported: Figures) {
-        let Some(shared) = &self.functions else { return };
         let mut reported_figures = lock(&self.reported_figures);
         reported_figures.update(task, reported);
 
@@ -126,7 +125,7 @@ impl Observer for Meter {
                 detail.example = mask.cut_text(&detail.example);
             }
         }
-        *lock(shared) = functions;
+        *lock(&self.functions) = functions;
     }
 
     fn note(&self, message: &str) {
@@ -167,10 +166,11 @@ impl Observer for Meter {
         // A map and its combiner report separately, so `so_far` merges their reports.
         so_far.update(task, counted, status);
 
-        // Every poll repeats the live counters, so send at most `COUNTERS` of them, and only those that are valid at
-        // every feature level. The rest are reported when the attempt ends.
+        // Every poll repeats the live counters, so send at most `COUNTERS` of them, and only those with a short name
+        // and no negative value. The rest are reported when the attempt ends.
         let masked = on_wire(to_bits(so_far.counters()), &self.log.mask());
-        let shown = masked.filter(counters::suits_every_level).take(COUNTERS);
+        let is_live = |counter: &wire::Counter| counter.name.len() <= COUNTER_BYTES && counter.value.cast_signed() >= 0;
+        let shown = masked.filter(is_live).take(COUNTERS);
         *lock(&self.counters) = shown.collect();
 
         if so_far.status != before

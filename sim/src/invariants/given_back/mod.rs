@@ -11,9 +11,9 @@ use crate::cluster::Machine;
 use crate::runtime::{is_alive, tasks_of};
 use crate::timeline::Timeline;
 
-/// Number of background tasks that a master always has. They maintain the feature level, the accounts, their copy in
-/// the store, and the pools.
-const LASTING_TASKS: usize = 4;
+/// Number of background tasks that a master always has. They maintain the accounts, their copy in the store, and the
+/// pools.
+const LASTING_TASKS: usize = 3;
 
 pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline, quiet: &quiet::Watch) -> Vec<Violation> {
     let ledger = run.users.ledger();

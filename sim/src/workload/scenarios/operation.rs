@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use gristmill_cluster::control::limits::LEVEL;
 use gristmill_proto::v1 as api;
 use openraft_rt::AsyncRuntime as _;
 
@@ -82,7 +81,7 @@ fn upgrade() -> Scenario {
     };
 
     let scenario = Scenario::new("upgrade", story).job(with_maps(reference::word_count(), 2)).plan(|plan| {
-        plan.level = Some(LEVEL - 1);
+        plan.is_old = true;
         plan.workers = 1;
     });
     scenario.reaches("a job begins again on another build")

@@ -1,6 +1,5 @@
 //! Up to each limit, a cluster keeps the same data as a local run. Beyond it, both fail with the same error.
 
-use gristmill_cluster::control::limits::COUNTERS_LEVEL;
 use rustix::process::Signal;
 use serde_json::json;
 
@@ -94,35 +93,6 @@ fn negative_counters_are_shown_everywhere() {
     assert!(both.ask(&format!("job show {job}")).out.contains("a:0=-1500"));
     assert!(both.ask(&format!("job report {job}")).out.contains("-1,500"));
     assert!(!cfg!(feature = "ui") || get("/ui/jobs").contains("-1,500"));
-}
-
-#[test]
-#[ignore = "slow"]
-fn counters_that_older_masters_would_cut_fail_the_job() {
-    let mut both = counting();
-    both.node.kill();
-    std::fs::remove_dir_all(&both.node.data).unwrap();
-    both.node.set("GRISTMILL_LEVEL", &(COUNTERS_LEVEL - 1).to_string());
-    both.node.begin(both.folder.path());
-    both.file("count.py", PYTHON.replace("n - 1", "-1 if group == 'm' else 1"));
-    for (n, (lines, fits)) in [
-        (["a 60 128", "b 60 8"], true),
-        (["a 121 8", "a 1 8"], false),
-        (["a 1 129", "a 1 8"], false),
-        (["m 1 8", "a 1 8"], false),
-    ]
-    .into_iter()
-    .enumerate()
-    {
-        both.file("in/1", format!("{}\n", lines[0]));
-        both.file("in/2", format!("{}\n", lines[1]));
-        let done = both.ask(&format!("submit {} in/ -o out{n}", COUNTING[0]));
-        assert_eq!(
-            (done.code == Some(0), done.err.contains("once all masters are upgraded")),
-            (fits, !fits),
-            "{done:?}"
-        );
-    }
 }
 
 #[test]
