@@ -42,7 +42,7 @@ const IGNORED: [&str; 6] = ["dfs", "jt", "libjars", "mapdebug", "reducedebug", "
 /// Run scripts as mapper and reducer, as Hadoop Streaming does
 ///
 /// A mapper reads lines and writes lines of key, tab and value; a reducer reads these sorted by key. Each runs in a
-/// folder of its own with the files that -file ships. Flags may have one dash or two. See docs/guides/streaming.md for all
+/// folder of its own with the files that -file ships. Flags may have one dash or two. See docs/reference/streaming.md for all
 /// details.
 #[derive(clap::Args)]
 struct Flags {

@@ -36,7 +36,7 @@ const DESCRIPTION_BYTES: usize = 1 << 20;
 /// Run a script of mrjob, the Python package, as it is
 ///
 /// Its steps, protocols, counters, jobconf and files work as with mrjob's own runners. Give the script's own options, and
-/// mrjob's such as --jobconf and --cmdenv, after --. The interpreter must have mrjob 0.7. See docs/guides/mrjob.md for all
+/// mrjob's such as --jobconf and --cmdenv, after --. The interpreter must have mrjob 0.7. See docs/reference/streaming.md for all
 /// details.
 #[derive(Clone, clap::Args)]
 struct Flags {

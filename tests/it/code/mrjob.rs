@@ -107,7 +107,7 @@ fn the_examples_of_mrjob_give_the_results_of_its_own_runners() {
 #[test]
 fn the_example_of_the_manual_runs_as_printed() {
     let s = Scripts::new();
-    let page = include_str!("../../../docs/guides/mrjob.md");
+    let (_, page) = include_str!("../../../docs/guides/hadoop.md").split_once("## mrjob").unwrap();
     let block = |start: &str| page.split_once(start).unwrap().1.split("```").next().unwrap();
     s.f.file("job.py", block("```python\n"));
     let (command, printed) = block("```console\n$ ").split_once('\n').unwrap();

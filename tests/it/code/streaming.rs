@@ -1,4 +1,4 @@
-//! Checks `run streaming` against each clause of Hadoop's contract (docs/guides/streaming.md): the input of scripts, and the
+//! Checks `run streaming` against each clause of Hadoop's contract (docs/reference/streaming.md): the input of scripts, and the
 //! use of their output. The expected values were worked out by hand.
 
 use crate::program::{Ended, Folder, ended, gzip, program};
