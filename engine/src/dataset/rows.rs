@@ -7,7 +7,7 @@ use serde::ser::{self, Serialize, SerializeMap as _};
 
 use super::Item;
 use super::binary::{Error, encode, is_hashed};
-use crate::row::parquet::moment;
+use crate::row::parquet::parse_moment;
 use crate::row::{Text, Value};
 
 /// Appends a record as a line.
@@ -57,18 +57,22 @@ type Cell = Result<Value<'static>, Error>;
 
 /// Converts the serialized text of a `chrono`, `jiff`, `rust_decimal` or `uuid` type back into a typed value. serde
 /// passes only a string for these types, so they are recognised by their type name.
-fn typed(type_name: &str, text: &[u8]) -> Option<Value<'static>> {
+fn typed(type_name: &str, text: &[u8]) -> Option<Cell> {
     let path = type_name.trim_start_matches('&').split('<').next()?;
     let text = || str::from_utf8(text).ok();
     let (crate_name, _) = path.split_once("::")?;
     let (_, name) = path.rsplit_once("::")?;
     match (crate_name, name) {
         ("chrono", "NaiveDate" | "NaiveTime" | "NaiveDateTime" | "DateTime")
-        | ("jiff", "Date" | "Time" | "DateTime" | "Timestamp") => moment(text()?),
-        ("rust_decimal", "Decimal") => Some(Value::Decimal(text()?.to_owned().into())),
+        | ("jiff", "Date" | "Time" | "DateTime" | "Timestamp") => {
+            let text = text()?;
+            let reason = "a date must lie in the years 1 to 9999, and a time must not be a leap second";
+            Some(parse_moment(text).ok_or_else(|| Error(format!("cannot write {text}: {reason}").into())))
+        }
+        ("rust_decimal", "Decimal") => Some(Ok(Value::Decimal(text()?.to_owned().into()))),
         ("uuid", "Uuid") => {
             let hex_digits = text()?.replace('-', "");
-            u128::from_str_radix(&hex_digits, 16).ok().map(Value::Uuid)
+            u128::from_str_radix(&hex_digits, 16).ok().map(|number| Ok(Value::Uuid(number)))
         }
         _ => None,
     }
@@ -83,7 +87,7 @@ impl<'l> Cells<'l> {
             && let Value::Text(text) = &cell
             && let Some(typed) = typed(std::any::type_name::<T>(), text)
         {
-            return Ok(typed);
+            return typed;
         }
         Ok(cell)
     }

@@ -3,7 +3,7 @@
 //! A row is a [`Value::Struct`]. `stored` encodes rows between passes, `text` writes them as JSON or CSV, and `parquet`
 //! reads and writes Parquet files and Arrow batches. `schema` and `columns` infer a single type for each column.
 //! `cells` collects one column of a batch, and `column` reads one. `filter` selects rows, and `display` formats them for a terminal.
-//! `docs/reference/formats.md` has the table of conversions.
+//! `iso` parses dates and times. `docs/reference/formats.md` has the table of conversions.
 
 #![warn(missing_docs)]
 
@@ -12,6 +12,8 @@ mod column;
 pub(crate) mod columns;
 pub(crate) mod display;
 mod filter;
+#[cfg(feature = "iso")]
+pub mod iso;
 #[cfg_attr(not(feature = "parquet"), path = "parquet/absent.rs")]
 pub(crate) mod parquet;
 mod parse;

@@ -167,9 +167,17 @@ fn write_enclosed<T>(
     Ok(())
 }
 
-/// Appends a JSON string. A lone surrogate, which Python encodes like an ordinary character, is written as a `\u`
-/// escape.
-fn write_string(mut text: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
+/// Appends a JSON string.
+fn write_string(text: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
+    match str::from_utf8(text) {
+        Ok(text) => serde_json::to_writer(out, text).map_err(|e| e.to_string()),
+        Err(_) => write_string_with_surrogates(text, out),
+    }
+}
+
+/// Writes each lone surrogate, which Python encodes like an ordinary character, as a `\u` escape. `serde_json` cannot.
+#[cold]
+fn write_string_with_surrogates(mut text: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
     out.push(b'"');
     loop {
         let valid = text.utf8_chunks().next().map_or("", |chunk| chunk.valid());

@@ -18,7 +18,7 @@ pub(crate) fn check_feature() -> Result<(), &'static str> {
     Err(ABSENT)
 }
 
-pub(crate) fn moment(_: &str) -> Option<Value<'static>> {
+pub(crate) fn parse_moment(_: &str) -> Option<Value<'static>> {
     None
 }
 

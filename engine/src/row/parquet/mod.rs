@@ -6,7 +6,7 @@
 //! `chunk` for dictionary columns. `categories` detects when a row group must end because a dictionary would outgrow
 //! its indices. `packed` splits a batch into rows that can be sorted, `groups` splits it by key, and `edit` builds
 //! batches from other batches. `dictionary`, `metadata` and `partition` preserve a table's dictionaries, metadata and
-//! partition values. `evolve` adds columns to a table, and `moments` parses dates and times. `float_order` keeps files
+//! partition values. `evolve` adds columns to a table. `float_order` keeps files
 //! with floats readable for older tools. `geo` knows the metadata of GeoParquet, and `outline` finds the columns of rows.
 //! `typed` builds columns whose types are given. `annotations` keeps the logical types that Arrow lacks, `extensions`
 //! gives tensors their shape, and `class_labels` keeps the class names of Hugging Face with their column.
@@ -27,7 +27,6 @@ mod groups;
 mod layout;
 mod leaves;
 mod metadata;
-mod moments;
 mod outline;
 mod packed;
 mod partition;
@@ -38,10 +37,11 @@ mod write;
 
 pub use batch::Batch;
 pub(crate) use layout::{Declared, Layout};
-pub(crate) use moments::moment;
 pub use packed::Unpacker;
 pub(crate) use read::Reader;
 pub(crate) use write::Writer;
+
+pub(crate) use super::iso::parse_moment;
 
 /// The last argument of Arrow's `Field::new`, for a field that may hold nulls.
 const NULLABLE: bool = true;

@@ -5,12 +5,11 @@ use std::borrow::Cow;
 
 use chrono::format::{Parsed, StrftimeItems, parse_and_remainder};
 use chrono::{Datelike as _, NaiveDate, NaiveDateTime, NaiveTime};
-use gristmill_engine::row::Value;
+use gristmill_engine::row::{Value, iso};
+use jiter::{NumberAny, NumberInt};
 use serde::Deserialize;
 
 use super::exported::{self, First};
-use super::iso::{self, FRACTION_DIGITS};
-use super::number::Number;
 
 /// Placeholder characters for two format directives that chrono and `strptime` treat differently, and that we parse
 /// ourselves: `%f` without a preceding point, and `%Z`.
@@ -20,7 +19,19 @@ const ZONE_NAME: char = '\u{2}';
 const MINUS_SIGN: char = '\u{2212}';
 /// Maximum absolute value of a Decimal's exponent.
 const MAX_EXPONENT: i32 = 100;
+/// Digits of a fraction of a second, down to nanoseconds.
+pub(super) const FRACTION_DIGITS: usize = 9;
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
+/// A float holds every integer up to this one.
+const MAX_EXACT: u64 = 1 << f64::MANTISSA_DIGITS;
+/// The longest usual float, in bytes. One that is so short cannot be rounded to zero.
+const MAX_USUAL_LEN: usize = 32;
+
+/// See [`Spelling::number`].
+pub(super) enum Number {
+    Int(i64),
+    Float(f64),
+}
 
 /// The type of a column, by its name in Python.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -124,11 +135,21 @@ impl Spelling {
         }
     }
 
-    /// A cell's number, if it has the usual form.
+    /// A cell's number, if it has the usual form: that of JSON, without an exponent. A float holds it without loss.
     #[inline]
     pub(super) fn number(&self, cell: &[u8]) -> Option<Number> {
-        let mark = self.decimal.unwrap_or('.');
-        if mark.is_ascii() { Number::parse(cell, mark as u8) } else { None }
+        match NumberAny::from_bytes(cell, false).ok()? {
+            // As a float, `-0` keeps its sign.
+            NumberAny::Int(NumberInt::Int(int)) if int.unsigned_abs() <= MAX_EXACT && cell != b"-0" => {
+                Some(Number::Int(int))
+            }
+            NumberAny::Float(float) if self.decimal.is_none_or(|mark| mark == '.') => {
+                let has_exponent = cell.iter().any(|byte| matches!(byte, b'e' | b'E'));
+                let is_usual = float.abs() < MAX_EXACT as f64 && cell.len() <= MAX_USUAL_LEN && !has_exponent;
+                is_usual.then_some(Number::Float(float))
+            }
+            _ => None,
+        }
     }
 
     /// Normalises a number: uses `-` and `.` as its sign and decimal separator, and removes thousands separators.
@@ -171,9 +192,9 @@ impl Spelling {
 
     fn parse_iso(&self, text: &str) -> Option<Value<'static>> {
         match self.kind {
-            Kind::Date => iso::date(text).filter(is_in_range).map(date_value),
-            Kind::Time => time_value(iso::time(text)?),
-            _ => iso_date_time(text),
+            Kind::Date => iso::parse_date(text).map(Value::Date),
+            Kind::Time => iso::parse_time(text).map(Value::Time),
+            _ => iso::parse_date_time(text),
         }
     }
 
@@ -213,11 +234,6 @@ impl Spelling {
     }
 }
 
-pub(super) fn iso_date_time(text: &str) -> Option<Value<'static>> {
-    let (local, offset) = iso::date_time(text)?;
-    is_in_range(&local.date()).then(|| date_time_value(local, offset))
-}
-
 fn date_value(date: NaiveDate) -> Value<'static> {
     Value::Date(date.to_epoch_days())
 }
@@ -234,11 +250,6 @@ pub(super) fn date_time_value(local: NaiveDateTime, offset: Option<i32>) -> Valu
         Some(offset) => Value::Instant(nanos - i128::from(offset) * NANOS_PER_SECOND),
         None => Value::DateTime(nanos),
     }
-}
-
-/// Whether Python has this date. The last week of the year 9999 ends after it.
-fn is_in_range(date: &NaiveDate) -> bool {
-    date.year() <= 9999
 }
 
 /// Whether `year` is in Python's range, and has four digits in `text`. chrono's `%Y` also accepts fewer, and would read

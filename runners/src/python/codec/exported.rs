@@ -2,8 +2,7 @@
 //! does not always show the order of its day, month and year, so `inference` tries each order on the whole column.
 
 use chrono::{Datelike as _, NaiveDate, NaiveDateTime, NaiveTime, Timelike as _};
-
-use super::iso;
+use gristmill_engine::row::iso;
 
 /// The longest text that is tried, in bytes.
 const MAX_LEN: usize = 48;
@@ -35,7 +34,7 @@ pub(super) fn moment(text: &str, first: First) -> Option<Moment> {
 
     let day = date(day, first)?;
     let (clock, zone) = clock.split_at(clock.find(['+', '-', 'Z', 'U', 'G']).unwrap_or(clock.len()));
-    let offset = if zone.is_empty() { None } else { Some(iso::offset(zone)?) };
+    let offset = if zone.is_empty() { None } else { Some(iso::parse_offset(zone)?) };
     Some(Moment { local: day.and_time(time(clock.trim())?), has_clock: true, offset })
 }
 

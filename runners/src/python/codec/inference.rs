@@ -7,12 +7,11 @@
 use std::collections::BTreeMap;
 
 use chrono::Timelike as _;
-use gristmill_engine::row::{Value, calendar};
+use gristmill_engine::row::{Value, calendar, iso};
 use serde::Deserialize;
 
-use super::cells::{Kind, Spelling, date_time_value, iso_date_time};
+use super::cells::{FRACTION_DIGITS, Kind, Number, Spelling, date_time_value};
 use super::exported::{self, First};
-use super::iso::FRACTION_DIGITS;
 
 /// The spellings of floats without digits that programs write. Others, such as `Nan` and `INF`, may be names.
 const FLOAT_WORDS: [&str; 5] = ["nan", "NaN", "inf", "Inf", "Infinity"];
@@ -141,12 +140,10 @@ impl Allowed {
     /// `spelling` has the marks of numbers.
     #[inline]
     pub(super) fn by_cell(cell: &[u8], spelling: &Spelling) -> Self {
-        if let Some(number) = spelling.number(cell)
-            && !number.is_padded
-            && number.float().is_some()
-        {
-            let float = Self::only(Inferred::Float);
-            return if number.int().is_some() { float.with(Inferred::Int).with(Inferred::Str) } else { float };
+        match spelling.number(cell) {
+            Some(Number::Int(_)) => return Self::only(Inferred::Int).with(Inferred::Str).with(Inferred::Float),
+            Some(Number::Float(_)) => return Self::only(Inferred::Float),
+            None => {}
         }
 
         match str::from_utf8(cell.trim_ascii()) {
@@ -215,7 +212,7 @@ impl Allowed {
             return Some(Self::NONE);
         }
 
-        let allowed = Self::by_moment(&iso_date_time(text)?);
+        let allowed = Self::by_moment(&iso::parse_date_time(text)?);
         Some(if clock.is_empty() { allowed.with(Inferred::Date) } else { allowed })
     }
 

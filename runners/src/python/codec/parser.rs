@@ -4,9 +4,8 @@ use std::borrow::Cow;
 
 use gristmill_engine::row::{Value, calendar};
 
-use super::cells::{Kind, Spelling};
+use super::cells::{Kind, Number, Spelling};
 use super::inference::{Allowed, Inferred};
-use super::number::Number;
 
 pub(crate) struct Parser {
     spelling: Spelling,
@@ -53,19 +52,19 @@ impl Parser {
     /// The value of a cell in a column of integers, if it has the usual form.
     #[inline]
     pub(crate) fn usual_int(&self, cell: &[u8]) -> Option<i64> {
-        self.number(cell)?.int()
+        match self.spelling.number(cell)? {
+            Number::Int(int) => Some(int),
+            Number::Float(_) => None,
+        }
     }
 
     /// The value of a cell in a column of floats, if it has the usual form.
     #[inline]
     pub(crate) fn usual_float(&self, cell: &[u8]) -> Option<f64> {
-        self.number(cell)?.float()
-    }
-
-    #[inline]
-    fn number(&self, cell: &[u8]) -> Option<Number> {
-        let number = self.spelling.number(cell)?;
-        if number.is_padded && self.is_inferred() { None } else { Some(number) }
+        match self.spelling.number(cell)? {
+            Number::Int(int) => Some(int as f64),
+            Number::Float(float) => Some(float),
+        }
     }
 
     /// Parses a cell. An empty cell is null, except in a column that is text without inference.
@@ -116,10 +115,12 @@ pub(crate) fn fuzz(cell: &[u8]) {
 
 #[cfg(test)]
 mod tests {
+    use chrono::{FixedOffset, NaiveDate, NaiveTime, TimeDelta, TimeZone as _};
     use proptest::prelude::*;
     use proptest::test_runner::RngSeed;
 
     use super::*;
+    use crate::python::codec::cells::date_time_value;
 
     const NUMBERS: &str = " ?[-+]?[0-9]{0,21}[.,]?[0-9]{0,4}([eE][-+]?[0-9]{1,3})? ?";
     const TIMESTAMPS: &str =
@@ -135,6 +136,35 @@ mod tests {
             for cell in [number, timestamp, exported, text] {
                 fuzz(cell.as_bytes());
             }
+        }
+
+        #[test]
+        fn usual_numbers_equal_those_of_the_standard_library(text in "-?[0-9]{0,20}[-.]?[0-9]{0,9}[.e]?") {
+            let parser = Parser::new(Spelling::default(), Inferred::Str);
+            if let Some(int) = parser.usual_int(text.as_bytes()) {
+                prop_assert_eq!(text.parse::<i64>().ok(), Some(int));
+            }
+            if let Some(float) = parser.usual_float(text.as_bytes()) {
+                prop_assert_eq!(text.parse::<f64>().ok().map(f64::to_bits), Some(float.to_bits()));
+            }
+        }
+
+        #[test]
+        fn timestamps_that_chrono_writes_are_read_back(
+            days in 0..3_000_000i64,
+            nanos in 0..86_400_000_000_000i64,
+            offset_minutes in -1439..1440i32,
+            date_form in prop::sample::select(&["%Y-%m-%d", "%Y%m%d", "%G-W%V-%u", "%GW%V%u"][..]),
+            time_form in prop::sample::select(&["T%H:%M:%S%.f%:z", " %H%M%S,%9f%z"][..]),
+        ) {
+            let first = NaiveDate::from_ymd_opt(1000, 1, 1).unwrap().and_time(NaiveTime::MIN);
+            let local = first + TimeDelta::days(days) + TimeDelta::nanoseconds(nanos);
+            let offset = offset_minutes * 60;
+            let zoned = FixedOffset::east_opt(offset).unwrap().from_local_datetime(&local).unwrap();
+            let text = zoned.format(&[date_form, time_form].concat()).to_string();
+
+            let spelling: Spelling = serde_json::from_str(r#"{"kind": "datetime"}"#).unwrap();
+            prop_assert_eq!(spelling.value(text.as_bytes().into()), Ok(date_time_value(local, Some(offset))));
         }
     }
 }

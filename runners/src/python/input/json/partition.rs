@@ -5,8 +5,8 @@ use std::borrow::Cow;
 use gristmill_engine::input::PartitionCell;
 use gristmill_engine::row::Value;
 
+use super::parser::{FIELD_DEPTH, Fields, Parser};
 use super::sinks::{Container, Sink};
-use super::{FIELD_DEPTH, Fields, Parser};
 
 impl<'t> Parser<'t> {
     /// Like `line`, and gives each object the cells of `partition` that it lacks.

@@ -23,7 +23,7 @@ pub(super) trait Sink<'t> {
     fn absent(&mut self) {
         self.scalar(Value::Null);
     }
-    /// The sign and digits of an integer that has more than 18 digits.
+    /// The sign and digits of an integer that needs more than 64 bits.
     fn digits(&mut self, _: &[u8]) {}
     fn text(&mut self, _: Cow<'t, [u8]>) {}
     fn name(&mut self, _: Cow<'t, [u8]>) {}
