@@ -93,9 +93,11 @@ def run(code: str, *flags: str) -> subprocess.CompletedProcess[str]:
 
 def test_annotations_mean_what_they_mean_to_python() -> None:
     assert run("class Row:\n    n: int\ndef map(_, line): yield line, Row.__annotations__['n'] is int").stdout == "a\tTrue\n"
-    # Python rejects this before 3.14. It has run with earlier releases.
-    done = run("def map(_, line) -> Unknown: yield line, 1", "--checkpoint=kept")
-    assert done.stdout == "a\t1\n" and ("__future__" in done.stderr) == (sys.version_info < (3, 14))
+    done = run("def map(_, line) -> Unknown: yield line, 1")
+    if sys.version_info < (3, 14):
+        assert done.returncode != 0 and "NameError" in done.stderr
+    else:
+        assert done.stdout == "a\t1\n"
 
 
 @pytest.mark.skipif(sys.version_info < (3, 14), reason="annotations are lazy from Python 3.14 on")

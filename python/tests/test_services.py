@@ -144,7 +144,7 @@ def test_retry_after_pauses_all_lanes_and_the_wait_is_progress(options: dict[str
 
 def test_functions_without_these_options_stay_as_they_were() -> None:
     function = described(concurrency=200, retries=5, timeout=30, on_error="skip")
-    assert not function.has_gate and function.plan_version == 0
+    assert not function.has_gate
 
 
 @pytest.mark.each_version

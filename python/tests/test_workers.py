@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import functools
-import json
 import os
 import re
 import socket
@@ -200,14 +199,3 @@ def test_a_function_runs_on_the_workers_that_it_requires(cluster: Cluster) -> No
     assert numbers.collect() == list("012345678")
     with pytest.raises(TypeError, match="take words"):
         numbers.map(abs, require="two words")
-
-
-def test_a_cluster_of_an_earlier_level_has_no_streams_and_no_shares(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("GRISTMILL_LEVEL", "6")
-    with contextlib.ExitStack() as stack, (cluster := Cluster(tmp_path, stack)).connect():
-        if json.loads(succeeds("cluster", "status", "--output=json", f"--at={cluster.at}"))["feature_level"] != 6:
-            pytest.skip("needs a program with the feature failpoints")
-        numbers = gm.from_list(range(100), parts=5).map(lambda n: n + 1, concurrency=8)
-        assert list(numbers.stream()) == list(range(1, 101))
-        with pytest.raises(gm.ClusterError, match="upgrade it"):
-            numbers.map(abs, require="gpu").count()

@@ -61,16 +61,11 @@ class ActorConfig(NamedTuple):
 
     functions: list[Function]
     seeds: Mapping[str, int]
-    # The assumed maximum number of running tasks, used if the cluster's leader does not assign
-    # shares of `concurrency`. Each task then gets an equal share.
-    max_tasks: int
     # With `in_process`, and for a function with state: the single actor of each function, built in
     # the task's interpreter when its first record arrives. Otherwise None.
     local_actors: dict[int, Actor] | None
     # Digest of the class and arguments of each function with `keep`, by function number.
     instances: Mapping[int, str]
-    # Whether the calling program knows verdicts. Earlier releases do not.
-    has_recent_caller: bool = True
     watched: Watched = Watched()
 
 
@@ -116,9 +111,6 @@ class Actors(Window):
         units = 0
         if function.is_bounded and description.share:
             held_units, units = description.share
-        elif function.is_bounded:
-            task_count = max(description.maps, 1)
-            units = min(task_count, actor_config.max_tasks)
 
         if saved_calls:
             saved_calls.use_for_actors(actor_config.seeds)

@@ -38,10 +38,7 @@ FIRST_PROOFS: WeakKeyDictionary[FunctionType, Proof] = WeakKeyDictionary()
 
 
 class Function(NamedTuple):
-    """A user function with its options.
-
-    Plans store this tuple, so a new field must come last and have a default.
-    """
+    """A user function with its options."""
 
     # The name of the Dataset method that calls the function. `format` is the batch format, for
     # `map_batches`.
@@ -91,22 +88,6 @@ class Function(NamedTuple):
     returns: Columns | None = None
     # The values that `returns` allows in a row of them.
     rule: Rule | None = None
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        """Leaves out the fields that workers of earlier releases do not know, if they are unset."""
-        if self.plan_version == 13:
-            return Function, tuple(self)
-
-        first_unknown = "is_stateful" if self.plan_version else "reads"
-        return Function, self[: self._fields.index(first_unknown)]
-
-    @property
-    def plan_version(self) -> int:
-        """See `Operator.plan_version`."""
-        newest_fields = self._fields[self._fields.index("is_stateful") :]
-        if any(getattr(self, name) != self._field_defaults[name] for name in newest_fields):
-            return 13
-        return 0 if self.reads is None and self.columns is None else 11
 
     @property
     def name(self) -> str:

@@ -17,8 +17,6 @@ from gristmill._client.session import LOCK, Report, Session, current_folder
 # but at least `MIN_PARTS_AHEAD`.
 PARTS_AHEAD_PER_SLOT = 2
 MIN_PARTS_AHEAD = 16
-# The cluster feature level that supports streams. Matches cluster/src/control/limits.rs.
-STREAMS_LEVEL = 7
 
 
 def connection_variables(variables: Mapping[str, str]) -> dict[str, str]:
@@ -84,8 +82,6 @@ class Cluster:
 
         After another login, only the main session still acts as this connection's user.
         """
-        if self.has_level(STREAMS_LEVEL) is False:
-            return False
         try:
             self.spare()
         except JobError:

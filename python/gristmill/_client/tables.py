@@ -14,9 +14,8 @@ from gristmill._client.session import LOCK, current_folder, session_for
 
 # Matches `CARE_APP` in engine/src/registry.rs.
 CARE_APP = "_table"
-# The cluster feature level that checks `--since-version`. Matches cluster/src/control/limits.rs.
-CARE_LEVEL = 9
-# The level from which jobs report the origins of their rows: `ACCIDENTS_LEVEL` in that file.
+# The feature level from which jobs report the origins of their rows: `ACCIDENTS_LEVEL` in
+# cluster/src/control/limits.rs.
 ORIGINS_LEVEL = 11
 # The end of a path that selects some of a table's files: a partition, a glob or a part.
 SELECTION = re.compile(r"=|[*?\[{]|^part-")
@@ -66,9 +65,6 @@ def name_of(place: Place, table: str) -> str:
 
 def versions_of(place: Place, paths: Iterable[str]) -> dict[str, int]:
     """The current version of each table that these paths lie in, by its `name_of`."""
-    if place._cluster and place._cluster.has_level(CARE_LEVEL) is False:
-        return {}
-
     folders: set[str] = set()
     for path in paths:
         names = path.rstrip("/").split("/")

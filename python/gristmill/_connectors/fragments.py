@@ -155,7 +155,6 @@ class Scan(Operator):
     label = "read_dataset"
     gives_tables = True
     is_external = True
-    plan_version = 10
 
     def __init__(
         self,

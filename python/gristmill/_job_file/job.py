@@ -1,13 +1,11 @@
 """Loads a job's file, and finds its functions."""
 
 from __future__ import annotations
-import __future__
 
 import ast
 import builtins
 import os
 import sys
-import traceback
 import types
 import warnings
 from typing import Any, Callable
@@ -45,21 +43,7 @@ class Job:
             source = opened.read()
 
         self.graph = None
-        self.notes = []
-        try:
-            module = executed(source, path, file, stem)
-        except (AttributeError, NameError, TypeError) as error:
-            if not is_annotation_error(error, source, file):
-                raise
-
-            # Retry with postponed annotations. Earlier releases loaded all files that way, so
-            # existing files may rely on it.
-            module = executed(source, path, file, stem, __future__.annotations.compiler_flag)
-            self.notes.append(
-                f"{name} has an annotation that Python rejects ({error}); add `from __future__ "
-                "import annotations`"
-            )
-
+        module = executed(source, path, file, stem)
         self.module = module
         self.batch_format = module.__dict__.get("batch_format", "list")
         if self.batch_format not in ("list", "pyarrow"):
@@ -113,7 +97,6 @@ class Job:
     def describe(self) -> dict[str, Any]:
         """The description of the file that is sent to the program."""
         return {
-            "notes": self.notes,
             "graph": self.graph.describe() if self.graph else None,
             "arrow": self.takes_arrow(),
         }
@@ -186,31 +169,14 @@ def is_built_in(function: object) -> bool:
     return isinstance(function, types.BuiltinFunctionType) or function in BUILTINS
 
 
-def executed(source: bytes, path: str, file: str, stem: str, flags: int = 0) -> types.ModuleType:
-    code = compile(source, file, "exec", flags, dont_inherit=True)
+def executed(source: bytes, path: str, file: str, stem: str) -> types.ModuleType:
+    code = compile(source, file, "exec", dont_inherit=True)
     # Register the module, because pickled values refer to their classes by its name.
     module = types.ModuleType(stem)
     sys.modules[stem] = module
     vars(module).update(__file__=path, step=steps.step, until=steps.until)
     exec(code, vars(module))
     return module
-
-
-def is_annotation_error(error: Exception, source: bytes, file: str) -> bool:
-    """Whether an error comes from a line of the file that has an annotation."""
-    lines = [
-        line
-        for frame, line in traceback.walk_tb(error.__traceback__)
-        if frame.f_code.co_filename == file
-    ]
-    for node in ast.walk(ast.parse(source)):
-        for name in ("annotation", "returns"):
-            annotation = getattr(node, name, None)
-            if not annotation or not lines:
-                continue
-            if annotation.lineno <= lines[-1] <= annotation.end_lineno:
-                return True
-    return False
 
 
 def check_reduce(file_name: str, source: bytes, reduce: object) -> None:

@@ -73,9 +73,6 @@ class Operator(Writer):
     function_with_options: Function | None = None
     # Its name in `explain`. If it calls a user function, the function's name is shown instead.
     label = ""
-    # The first version of plans that has it with today's arguments, if that is later than
-    # `plan.USUAL`.
-    plan_version = 0
 
     # Once started: the other objects that call its function, and so hold the record of an error.
     callers: Sequence[object] = ()

@@ -237,7 +237,6 @@ class MapBatches(Each):
         self.function = Function(self.method, function, format_, column=column, columns=columns)
         self.functions = (function,)
         self.batch_format = format_
-        self.plan_version = max(self.plan_version, self.function.plan_version)
 
     @classmethod
     def of(cls, function: Function) -> MapBatches:
@@ -274,7 +273,6 @@ class MapGroups(MapBatches):
     """Calls the function of `map_groups`."""
 
     method = "map_groups"
-    plan_version = 10
 
 
 def columns_for(function: Function, empty: Table, scope: Scope) -> list[Whole]:
@@ -309,7 +307,6 @@ class Unpack(Operator):
         read them. A result with such a name gets the same type as if they had stayed.
         """
         self.dropped = dropped
-        self.plan_version = 12 if dropped else 0
 
     def begin(self) -> None:
         self.keeps_tables = self.out.keeps_tables

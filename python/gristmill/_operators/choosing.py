@@ -29,7 +29,6 @@ class RowsWhere(Operator):
     """Base class of operators that keep the rows whose columns `names` pass a test."""
 
     takes_views = True
-    plan_version = 12
     names: Sequence[str]
 
     def keeps(self, row: Row) -> bool:
@@ -70,7 +69,6 @@ class LeftPairs(Each):
     """Follows a join of pairs with counts, and gives the left pairs with or without a match."""
 
     resizes = True
-    plan_version = 12
 
     def __init__(self, keeps_matched: bool) -> None:
         self.keeps_matched = keeps_matched
@@ -100,7 +98,6 @@ class SplitByColumns(RowsWhere):
 class SplitByFunction(RowOperator):
     resizes = True
     may_share_results = False
-    plan_version = 12
 
     def __init__(self, function: UserFunction, seed: int, hashes: range) -> None:
         super().__init__(function)

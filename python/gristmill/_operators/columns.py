@@ -91,7 +91,6 @@ class Fill(Operator):
     """Adds None for each of these columns that a row, or a file, lacks."""
 
     takes_views = True
-    plan_version = 11
 
     def __init__(self, names: Sequence[str]) -> None:
         self.names = names

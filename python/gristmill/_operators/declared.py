@@ -35,8 +35,6 @@ def operator_for(function: Function, returns: Columns) -> Operator:
 
 
 class Declared(Operator):
-    plan_version = 11
-
     def __init__(self, columns: Columns, is_whole_row: bool, rule: Rule | None = None) -> None:
         """`is_whole_row` means that the function makes all columns, and not just these."""
         self.columns = columns
@@ -120,7 +118,6 @@ class Conform(Operator):
     takes_tables = True
     keeps_tables = True
     holds_records = True
-    plan_version = 11
 
     def __init__(self, columns: Columns, is_ordered: bool) -> None:
         self.columns = columns

@@ -282,15 +282,6 @@ class Item(Paired):
         return map(operator.itemgetter(self.index), pairs)
 
 
-class WithCount(Each):
-    """Only the plans of earlier releases have it."""
-
-    def apply(self, records: Records) -> Iterator[Record]:
-        for record in records:
-            yield "sum", record
-            yield "count", 1
-
-
 class WithOne(Each):
     def apply(self, records: Records) -> Iterator[Record]:
         for record in records:

@@ -30,13 +30,6 @@ class Side(ByColumns):
         super().__init__({"side": keys}, keys=keys, needs_keys=needs_keys)
         self.names: set[str] = set()
         self.known_names = columns
-        if len(self.arguments) > 1:
-            self.plan_version = 11
-
-    @classmethod
-    def of(cls, keys: list[str], needs_keys: bool, columns: Sequence[str]) -> Side:
-        """Passes only the arguments that are needed, so that earlier workers can run it."""
-        return cls(keys) if needs_keys and not columns else cls(keys, needs_keys, columns)
 
     def flush(self) -> None:
         if not self.names.issuperset(self.known_names):
@@ -88,8 +81,6 @@ class JoinRows(Beginning):
         # A right column with one of these names gets the suffix, even if its left row lacks that
         # name. The engine sends them with the matches.
         self.left_names: Container[str] = ()
-        if rare_left_names or has_open_left:
-            self.plan_version = 11
 
     def broadcast(self) -> str | None:
         """The engine's kind of join, which says which side it may broadcast.

@@ -27,7 +27,6 @@ class ByTask(Operator):
     # The planner and the program then keep the tasks and their numbers stable, as for `sample`.
     uses_random_numbers = True
     depends_on_task_boundaries = True
-    plan_version = 12
 
 
 class CountTask(ByTask):

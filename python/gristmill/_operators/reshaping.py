@@ -34,7 +34,6 @@ class Reshaping(Operator):
 
     takes_tables = True
     gives_tables = True
-    plan_version = 12
 
     # The columns that it changes, and the input's columns whose types are declared.
     names: Sequence[str]

@@ -17,7 +17,6 @@ class SavedTables(Each):
 
     resizes = True
     is_external = True
-    plan_version = 13
 
     def apply(self, requests: Records) -> Iterator[Record]:
         for request in requests:

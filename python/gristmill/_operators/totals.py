@@ -25,7 +25,6 @@ class Cells(Rows):
 class Totals(Operator):
     label = "combine"
     takes_tables = True
-    plan_version = 12
 
     def __init__(self, totals: dict[str, Any]) -> None:
         """`totals` is the JSON of `Totals` in engine/src/totals/mod.rs."""

@@ -60,16 +60,6 @@ def may_fetch_rows(run: Sequence[Operator]) -> bool:
     return any(operator.skips or operator.keys_by_fields for operator in run)
 
 
-def opening_for(
-    run: Sequence[Operator], reads: list[str] | None, keeps_rows: bool, keeps_tables: bool
-) -> Open:
-    opening = Open(reads, keeps_rows, keeps_tables)
-    if reads is not None and may_fetch_rows(run):
-        # Earlier workers would report the narrow row of a skipped record.
-        opening.plan_version = 11
-    return opening
-
-
 def with_narrow_map(chain: Sequence[Operator]) -> Sequence[Operator]:
     """Gives a task's first map only the columns that it provably reads.
 
@@ -101,7 +91,7 @@ def with_narrow_map(chain: Sequence[Operator]) -> Sequence[Operator]:
     reads_parquet = beginning.takes == "records" and beginning.gives_tables
     keeps_tables = reads_parquet and may_fetch_rows(readers)
 
-    opening = opening_for(readers, reads, keeps_rows, keeps_tables)
+    opening = Open(reads, keeps_rows, keeps_tables)
     return [beginning, opening, *readers, Release(), *rest]
 
 
@@ -136,7 +126,7 @@ def with_views(chain: Sequence[Operator], is_cautious: bool) -> Iterator[Operato
 
         keeps_rows = has_functions or successor.keeps_rows
         reads = columns_read(row_operators, is_cautious)
-        yield opening_for(row_operators, reads, keeps_rows, keeps_tables=True)
+        yield Open(reads, keeps_rows)
         yield from row_operators
         if has_functions:
             are_read_only = all(operator.only_reads_fields() for operator in row_operators)

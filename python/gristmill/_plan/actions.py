@@ -509,7 +509,6 @@ class Action:
             seeds=seeds,
             functions=functions_with_options,
             keys=keys,
-            most_tasks=needs.tasks,
             instances=planner.instances,
         )
         if place._watches_state:
@@ -557,7 +556,6 @@ class Action:
             skip_bad_records=max_skipped(functions_with_options) if is_strict else None,
             # A backup attempt would repeat calls that may cost money.
             no_backups=bool(place._cluster and functions_with_options),
-            max_running_tasks=needs.tasks or None,
             step_require=needs.capabilities,
             step_concurrency=needs.concurrency,
         )

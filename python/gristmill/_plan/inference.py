@@ -57,8 +57,6 @@ def reader_of(files: Files) -> Operator:
     is_parquet = False
     reader = each.Read(is_parquet)
     reader.gives_tables = files.is_table()
-    if "other_type" in files.settings or needs_inference(files):
-        reader.plan_version = 12
     return reader
 
 

@@ -53,7 +53,7 @@ class Side:
         self.hidden.append(name)
 
     def ended(self) -> Flow:
-        end = joins.Side.of(self.keys, self.needs_keys, unseen_names(self.schema))
+        end = joins.Side(self.keys, self.needs_keys, unseen_names(self.schema))
         return Flow(self.flow, (end,))
 
 
@@ -135,9 +135,10 @@ def semi_join(lowering: Lowering, join: nodes.SemiJoin, node: Node, *flows: Flow
         keyed = Flow(right, (ends.ByColumns({"keys": keys}, tuple_columns, keys),))
         right = Flow(Step("distinct", (keyed,), descends=False, keeps_first=True), (VALUES,))
 
+    needs_right_keys = True
     sides = (
-        Flow(left.flow, (joins.Side.of(left.keys, left.needs_keys, columns=()),)),
-        Flow(right, (joins.Side.of(keys, needs_keys=True, columns=keys),)),
+        Flow(left.flow, (joins.Side(left.keys, left.needs_keys),)),
+        Flow(right, (joins.Side(keys, needs_right_keys, keys),)),
     )
     merge = joins.JoinRows("left" if join.is_anti else "inner", left.keys, keys, "_right")
     merge.trusts_keys = all(match.is_checked for match in matches)
@@ -171,11 +172,10 @@ def merge_for(join: nodes.JoinRows, left_side: Side, right_side: Side) -> joins.
     right = right_side.schema
     contested = suffixed_names(join, left, right) if right.is_closed else left.columns
     rare_names = [name for name in contested if left.columns[name].may_be_absent]
-    arguments = (join.how, join.left_keys, join.right_keys, join.suffix)
-    if left.is_closed and not rare_names:
-        # Workers of earlier releases can run this.
-        return joins.JoinRows(*arguments)
-    return joins.JoinRows(*arguments, rare_names, not left.is_closed)
+    has_open_left = not left.is_closed
+    return joins.JoinRows(
+        join.how, join.left_keys, join.right_keys, join.suffix, rare_names, has_open_left
+    )
 
 
 def check_suffixed(suffixed: dict[str, str], left: Schema, right: Schema) -> None:

@@ -8,15 +8,9 @@ from typing import Iterable, NamedTuple
 
 from gristmill._calls.function import Function
 from gristmill._client.cluster import Cluster
-from gristmill._client.errors import ClusterError
 from gristmill._plan.limited import steps_in_turn
 from gristmill._plan.planner import Planner
 
-# The cluster feature level that supports per-step requirements. Matches
-# cluster/src/control/limits.rs.
-NEEDS_LEVEL = 8
-# On a cluster below `NEEDS_LEVEL`, plan for at least this many slots, since the cluster may grow.
-MIN_SLOTS = 4
 # A share of a rate has at least this many calls a second, which one interpreter makes with ease.
 MIN_CALLS_PER_SHARE = 100
 # The cluster has at least this many slots for each share of a rate, so that losing a worker leaves
@@ -28,9 +22,6 @@ class Needs(NamedTuple):
     # The values of `--step-require` and `--step-concurrency`, each as STEP=VALUE.
     capabilities: list[str] = []
     concurrency: list[str] = []
-    # For a cluster below `NEEDS_LEVEL`: how many tasks may run at a time, or 0 for no limit. Each
-    # task gets an equal share of every function's concurrency.
-    tasks: int = 0
 
 
 def shares_of_rate(function: Function, cluster: Cluster) -> int:
@@ -81,19 +72,4 @@ def needs_of(planner: Planner, cluster: Cluster) -> Needs:
         if shares:
             concurrency.append(f"{name}={shares}")
 
-    if not capabilities and not concurrency:
-        return Needs(capabilities, concurrency)
-
-    # None if the cluster does not tell its level.
-    has_level = cluster.has_level(NEEDS_LEVEL)
-    if capabilities and has_level is False:
-        raise ClusterError(
-            "this cluster cannot give a function its own workers; "
-            "upgrade it, or pass pool or require to gm.connect"
-        )
-
-    if concurrency and not has_level:
-        slots = max(cluster.slots(), MIN_SLOTS)
-        shares = 1 if in_turn else share_count(planner.functions_with_options(), cluster)
-        return Needs(capabilities, concurrency=[], tasks=min(shares, slots))
     return Needs(capabilities, concurrency)

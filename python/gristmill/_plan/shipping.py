@@ -213,14 +213,14 @@ def write(
     """
     folder = os.path.dirname(path)
     with open(path, "wb") as file:
-        pickle.dump((plan.versions(plan.VERSION), plan.VERSION), file)
+        pickle.dump((plan.header(), plan.VERSION), file)
         pickle.dump(tuple(caller), file)
         # Local interpreters read the caller's files themselves.
         pickler = PlanPickler(file, folder, sends_lines=caller.process is None)
         try:
             # Pickling `fields` adds entries to `needed` and to the lines. `Copy` reads them only
             # after that.
-            pickler.dump((fields, Copy(needed), {plan.SOURCE_LINES: Copy(pickler.lines)}))
+            pickler.dump((fields, Copy(needed), Copy(pickler.lines)))
         except (TypeError, pickle.PicklingError) as error:
             text = unsendable.explained(error, functions, fields["functions"], pickled)
             raise TypeError(text) from error

@@ -1,8 +1,5 @@
 """The names by which a plan may refer to parts of this package. Lookup uses only the name, never
 the module.
-
-Clusters run plans from all released packages. So never remove a name. Add any new argument last,
-and give it a default.
 """
 
 from __future__ import annotations
@@ -68,7 +65,6 @@ OPERATORS = (
     each.Ranges,
     each.Paired,
     each.Item,
-    each.WithCount,
     each.WithOne,
     each.WithPath,
     each.Unkeyed,

@@ -1,7 +1,7 @@
 """The plan of a Dataset, which takes the place of a job file. It consists of operators, referred to
 by their `names`, and user functions.
 
-A plan file holds three pickles. The first is a pair that contains the `versions` header, and all
+A plan file holds three pickles. The first is a pair that begins with the `header`, and all
 releases can read it. The second has the fields of `Caller`. The third has the fields of `Plan`,
 with the plan's classes and the source lines of its functions. Large captured values are in separate
 files next to the plan, named by their digests.
@@ -44,34 +44,27 @@ if TYPE_CHECKING:
     from gristmill._calls.actor import Actor
     from gristmill._checkpoint.observer import Given
 
-# Increment `VERSION` when plans may contain something that earlier releases do not know. `OLDEST`
-# is the oldest version that still runs.
+# Workers run only plans of their own version. Increment it in each release that changes what a plan
+# holds or means.
 VERSION = 14
-OLDEST = 5
-# The first version for which `ActorConfig.has_recent_caller` holds.
-RECENT_CALLER = 13
 # Environment variables that the program sets, and that the caller's environment must not override.
 PROGRAM_VARIABLES = ("OMP_NUM_THREADS", "PYTHONHASHSEED")
 MIN_RECURSION_LIMIT = 1000
-SOURCE_LINES = "source lines"
 # Seconds by which the timestamp of a file may lag the clock.
 TIMESTAMP_MARGIN = 0.02
 
 
 class Process(NamedTuple):
-    """State of a calling process that is never sent to a cluster.
-
-    A new field needs a default, because the packages of earlier releases do not send it.
-    """
+    """State of a calling process that is never sent to a cluster."""
 
     folder: str
     path: list[str]
     environment: dict[str, str]
     # Whether it caches the bytecode of the modules that it imports, and its `sys.pycache_prefix`.
-    writes_bytecode: bool = False
-    bytecode_folder: str | None = None
+    writes_bytecode: bool
+    bytecode_folder: str | None
     # The files of the user's modules that `path` does not lead to, by name.
-    other_modules: Mapping[str, str] = {}
+    other_modules: Mapping[str, str]
 
     @classmethod
     def current(cls) -> Process:
@@ -113,12 +106,10 @@ class Plan:
         seeds: Mapping[str, int],
         functions: list[Function],
         keys: Mapping[str, Mapping[int, str]],
-        most_tasks: int,
         local_actors: dict[int, Actor] | None = None,
         instances: Mapping[int, str] | None = None,
         identities: Mapping[str, Mapping[int, Identity]] | None = None,
         retries_failed: bool = False,
-        has_recent_caller: bool = True,
         watched: Mapping[str, Any] | None = None,
     ) -> None:
         """`chains`, `keys` and `identities` are indexed by STEP/SOURCE for a map, and by
@@ -128,15 +119,13 @@ class Plan:
         """
         self.chains = chains
         self.keys = keys
-        self.identities = identities
-        self.policy = Policy(retries_failed, counts_calls=identities is not None)
+        self.identities = identities or {}
+        self.policy = Policy(retries_failed)
         self.actor_config = ActorConfig(
             functions,
             seeds,
-            most_tasks,
             local_actors,
             instances or {},
-            has_recent_caller,
             Watched(**watched or {}),
         )
 
@@ -165,16 +154,16 @@ class Plan:
 
         operators = self.chains[name]
         keys = self.keys.get(name, {})
-        identities = None if self.identities is None else self.identities.get(name, {})
+        identities = self.identities.get(name, {})
         return Work(Chain(operators, keys, self.actor_config, identities, self.policy))
 
 
-def versions(version: int = VERSION) -> str:
+def header() -> str:
     """The header of a plan.
 
     It includes the Python version, because bytecode runs only in the version that compiled it.
     """
-    return f"Python {python_version()} and plans of version {version}"
+    return f"Python {python_version()} and plans of version {VERSION}"
 
 
 def python_version() -> str:
@@ -182,17 +171,14 @@ def python_version() -> str:
     return f"{major}.{minor}"
 
 
-def version_in(header: object) -> int:
-    """Returns the version in a plan's header.
-
-    Raises `UserError` if this interpreter cannot run the plan.
-    """
-    match = re.fullmatch(r"Python (?P<python>\S+) and plans of version (?P<plan>\d+)", str(header))
+def check_header(found: object) -> None:
+    """Raises `UserError` if this interpreter cannot run the plan with this header."""
+    match = re.fullmatch(r"Python (?P<python>\S+) and plans of version (?P<plan>\d+)", str(found))
     version = int(match["plan"]) if match else 0
-    if not match or version < OLDEST:
+    if not match or version < VERSION:
         raise UserError(
-            "the job comes from a package that is too old for this cluster; "
-            "install the package of the cluster's release"
+            "the job comes from a package that is older than this worker; "
+            "install the package of the cluster's release, and run the script again"
         )
 
     if version > VERSION:
@@ -208,22 +194,20 @@ def version_in(header: object) -> int:
             f"the job needs Python {job_python}, but this worker has Python {worker_python}; "
             "run your program with that, or install yours here"
         )
-    return version
 
 
 class Unpickler(pickle.Unpickler):
-    def __init__(self, file: IO[bytes], folder: str, names: Mapping[str, object]) -> None:
+    def __init__(self, file: IO[bytes], folder: str) -> None:
         super().__init__(file)
         self.folder = folder
-        self.names = names
         self.large_values: dict[str, object] = {}
 
     def find_class(self, module: str, name: str) -> Any:
         package = sys.modules["gristmill"]
         package_name, _, _ = module.partition(".")
         if package_name == "gristmill":
-            if name in self.names:
-                return self.names[name]
+            if name in NAMES:
+                return NAMES[name]
             if name in package.__all__:
                 return getattr(package, name)
         return super().find_class(module, name)
@@ -233,24 +217,16 @@ class Unpickler(pickle.Unpickler):
         # mutated their copies.
         if name not in self.large_values:
             with open(os.path.join(self.folder, name), "rb") as file:
-                self.large_values[name] = Unpickler(file, self.folder, self.names).load()
+                self.large_values[name] = Unpickler(file, self.folder).load()
         return self.large_values[name]
 
 
 @functools.lru_cache(maxsize=1)
 def load(path: str) -> Plan:
     with open(path, "rb") as file:
-        names = NAMES
-        converted = dict
-        # The second item is the `VERSION` of the calling package, whatever its plan needs.
-        header, package_version = pickle.load(file)[:2]
-        if version_in(header) == OLDEST:
-            from gristmill._worker import released
+        check_header(pickle.load(file)[0])
 
-            names = {**NAMES, **released.NAMES}
-            converted = released.converted  # type: ignore[assignment]
-
-        caller_fields = Unpickler(file, folder="", names=names).load()
+        caller_fields = Unpickler(file, folder="").load()
         caller = Caller(*caller_fields)
         if caller.process:
             adopt_caller_process(Process(*caller.process))
@@ -262,16 +238,14 @@ def load(path: str) -> Plan:
         sys.setrecursionlimit(max(caller.recursion_limit, MIN_RECURSION_LIMIT))
 
         plan_folder = os.path.dirname(path)
-        fields, plan_classes, *extras = Unpickler(file, plan_folder, names).load()
+        fields, plan_classes, lines = Unpickler(file, plan_folder).load()
 
-    # The packages of earlier releases send no dictionary of extras, or one with other keys.
-    source_lines.of_plan = extras[0].get(SOURCE_LINES, {}) if extras else {}
+    source_lines.of_plan = lines
     classes.register(plan_classes)
     classes.of_plan = dict(plan_classes)
     user_warnings.use_filters(caller.filters)
     module_values.adopt(caller.variables.get("sent", ()))
-    has_recent_caller = isinstance(package_version, int) and package_version >= RECENT_CALLER
-    plan = Plan(**converted(fields), has_recent_caller=has_recent_caller)
+    plan = Plan(**fields)
     if observing.observer:
         observing.observer.watch(plan.functions())
     return plan
