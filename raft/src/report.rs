@@ -123,7 +123,7 @@ impl fmt::Display for Report {
             None => writeln!(f, "vote       none")?,
         }
 
-        let chain: String = self.chain.iter().map(|byte| format!("{byte:02x}")).collect();
+        let chain = hex::encode(self.chain);
         writeln!(f, "log        {} entries, {} bytes, up to {}", self.entries, self.payload_bytes, place(&self.last))?;
         writeln!(f, "chain      {chain}")?;
         writeln!(f, "purged     up to {}", place(&self.purged))?;

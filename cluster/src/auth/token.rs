@@ -246,11 +246,8 @@ mod tests {
     fn keys_match_the_test_vector_of_rfc_8032() {
         // Section 7.1, test 1.
         let seed = "9d61b19deffd5a60ba844af492ec2cc44449c5697b326919703bac031cae7f60";
-        let bytes = |hex: &str| -> Vec<u8> {
-            (0..hex.len() / 2).map(|n| u8::from_str_radix(&hex[2 * n..2 * n + 2], 16).unwrap()).collect()
-        };
-        let key = SigningKey::new(&Zeroizing::new(bytes(seed).try_into().unwrap())).unwrap();
-        assert_eq!(key.public, bytes("d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a"));
+        let key = SigningKey::new(&Zeroizing::new(hex::decode(seed).unwrap().try_into().unwrap())).unwrap();
+        assert_eq!(hex::encode(&key.public), "d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a");
     }
 
     #[test]

@@ -50,18 +50,13 @@ pub fn job_of(cluster: u64, name: &str) -> Option<u64> {
 /// Name of the app file with this digest. All clusters on the same store share it. It is deleted only when no pushed
 /// version and no unfinished job needs it.
 pub fn app_file(digest: &[u8]) -> String {
-    format!("{ROOT}/apps/files/{}", hex(digest))
+    format!("{ROOT}/apps/files/{}", hex::encode(digest))
 }
 
 /// Folder of the versions of a pushed app, or of all apps if `app` is empty. All clusters on the same store share it.
 pub fn app_versions(app: &str) -> String {
     let root = format!("{ROOT}/apps/named/");
     if app.is_empty() { root } else { format!("{root}{app}/") }
-}
-
-/// A digest in hexadecimal.
-pub fn hex(digest: &[u8]) -> String {
-    digest.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Name of a job's plan.

@@ -179,12 +179,11 @@ mod tests {
     #[test]
     fn the_format_does_not_change() {
         let (bytes, tip) = encode(&LogId::new_term_index(1, 2), &NO_HASH, &[0]);
-        let text = |bytes: &[u8]| bytes.iter().map(|b| format!("{b:02x}")).collect::<String>();
         let zeros = "0".repeat(32);
-        assert_eq!(text(&bytes[..36]), format!("0000000100000000000000010000000000000002{zeros}"));
-        assert_eq!(text(&bytes[36..]), "2de7efa300");
-        assert_eq!(text(&tip.hash), "f9084365c26605f0fc8f401f9208f0cd");
-        assert_eq!(text(&key(258, 3)), "6c00000000000001020003");
+        assert_eq!(hex::encode(&bytes[..36]), format!("0000000100000000000000010000000000000002{zeros}"));
+        assert_eq!(hex::encode(&bytes[36..]), "2de7efa300");
+        assert_eq!(hex::encode(tip.hash), "f9084365c26605f0fc8f401f9208f0cd");
+        assert_eq!(hex::encode(key(258, 3)), "6c00000000000001020003");
         assert_eq!(parse_key(&key(258, 3)), Some((258, 3)));
     }
 }

@@ -111,23 +111,12 @@ impl fmt::Display for Head {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}, write {}, entries {}..{}", id(self.node), self.write, self.first_index(), self.next_index())?;
         if let Some(tip) = &self.last {
-            write!(f, " up to term {} ({})", tip.id.committed_leader_id(), Hex(&tip.hash[..4]))?;
+            write!(f, " up to term {} ({})", tip.id.committed_leader_id(), hex::encode(&tip.hash[..4]))?;
         }
         match &self.vote {
             Some(vote) => write!(f, ", vote {vote}"),
             None => write!(f, ", no vote"),
         }
-    }
-}
-
-struct Hex<'a>(&'a [u8]);
-
-impl fmt::Display for Hex<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for byte in self.0 {
-            write!(f, "{byte:02x}")?;
-        }
-        Ok(())
     }
 }
 

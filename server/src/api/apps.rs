@@ -23,6 +23,7 @@ use gristmill_proto::prost::Message as _;
 use gristmill_proto::v1 as api;
 use gristmill_proto::v1::apps_server::{Apps as Service, AppsServer};
 use gristmill_proto::v1::put_request::Part;
+use hex::FromHex as _;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::Mutex;
 use tokio_stream::StreamExt as _;
@@ -353,7 +354,7 @@ impl Service for Apps {
             return Err(Status::invalid_argument("the first message must contain the file's digest"));
         };
 
-        let digest = unhex(&begin.name).ok_or_else(|| {
+        let digest = <[u8; 32]>::from_hex(&begin.name).map_err(|_| {
             Status::invalid_argument(format!("{:?} is not a SHA-256 of 64 hexadecimal digits", begin.name))
         })?;
 
@@ -521,37 +522,17 @@ fn parse_page_token(token: &str) -> Option<(&str, u32)> {
     Some((app, version))
 }
 
-fn unhex(text: &str) -> Option<[u8; 32]> {
-    let mut digest = [0; 32];
-    // Check the digits here, because `from_str_radix` also accepts a leading `+`.
-    if text.len() != 64 || !text.bytes().all(|b| b.is_ascii_hexdigit()) {
-        return None;
-    }
-
-    for (n, byte) in digest.iter_mut().enumerate() {
-        let digits = text.get(2 * n..2 * n + 2)?;
-        *byte = u8::from_str_radix(digits, 16).ok()?;
-    }
-    Some(digest)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn app_names_and_digests_are_checked() {
+    fn app_names_are_checked() {
         for good in ["wc", "Word-Count_2.0"] {
             check_name(good).unwrap();
         }
         for bad in ["", "a/b", "..", "1st", "a b", &"x".repeat(65)] {
             assert!(check_name(bad).is_err(), "{bad:?}");
-        }
-        let digest = [0xab; 32];
-        let name = commit::app_file(&digest);
-        assert_eq!(unhex(name.rsplit('/').next().unwrap()), Some(digest));
-        for bad in ["", "ab", &"g".repeat(64), &"+1".repeat(32), &"é".repeat(32)] {
-            assert_eq!(unhex(bad), None, "{bad:?}");
         }
     }
 

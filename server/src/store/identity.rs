@@ -20,7 +20,7 @@ async fn read(store: &impl Store) -> Result<String, Error> {
     match store.get(&Name::new(OBJECT)?, 0..ID_BYTES).await {
         Err(e) if e.kind == Kind::NotFound => Ok(String::new()),
         Err(e) => Err(e),
-        Ok(id) => Ok(gristmill_cluster::control::commit::hex(&id)),
+        Ok(id) => Ok(hex::encode(&id)),
     }
 }
 

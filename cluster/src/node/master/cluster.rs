@@ -87,7 +87,7 @@ impl<E: MasterEnv> Cluster<'_, E> {
             busy_slots: busy as u32,
             queued_jobs: jobs().filter(queued).count() as u32,
             running_jobs: jobs().filter(|job| !queued(job) && !job.has_ended()).count() as u32,
-            state_digest: state.digest().iter().map(|byte| format!("{byte:02x}")).collect(),
+            state_digest: hex::encode(state.digest()),
             version: env!("CARGO_PKG_VERSION").into(),
             feature_level: state.level(),
         })

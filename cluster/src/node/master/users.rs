@@ -43,7 +43,7 @@ pub(super) fn password_to_set<Rt: AsyncRuntime>(chosen: String) -> (Secret, Stri
 pub(in crate::node) fn signing_key<Rt: AsyncRuntime>() -> Result<wire::SigningKeyRecord, ApiError> {
     let failed = || refused(Code::Unknown, "cannot create a signing key", "try again");
     let key = SigningKey::new(&random::<Rt, 32>()).ok_or_else(failed)?;
-    let kid: String = random::<Rt, 8>().iter().map(|byte| format!("{byte:02x}")).collect();
+    let kid = hex::encode(random::<Rt, 8>());
     Ok(wire::SigningKeyRecord {
         kid,
         secret: key.secret.to_vec().into(),

@@ -218,7 +218,7 @@ impl<E: Env> AppCache<E> {
     /// Path of an app's file on this machine. Fetches the file if it is missing.
     async fn file(&self, path: &str, digest: Digest) -> Result<PathBuf, Failure> {
         let stored = commit::app_file(&digest);
-        let name = format!("{}{}", paths::APPS, commit::hex(&digest));
+        let name = format!("{}{}", paths::APPS, hex::encode(digest));
         let is_cached = lock(&self.files).touch(&digest);
         if is_cached {
             return Ok(self.env.scratch().place(&name));
@@ -251,7 +251,7 @@ impl<E: Env> AppCache<E> {
                 files.shrink(knob!(MAX_BYTES, 0, 4))
             };
             for digest in evicted {
-                spool::discard(&self.env, format!("{}{}", paths::APPS, commit::hex(&digest))).await;
+                spool::discard(&self.env, format!("{}{}", paths::APPS, hex::encode(digest))).await;
             }
         }
         Ok(self.env.scratch().place(&name))

@@ -7,7 +7,6 @@ use gristmill_engine::totals::{Merge, Results, Totals};
 use serde::Deserialize;
 
 use super::join::ByName;
-use super::route::decode_hex;
 use super::sort::{Descends, Sort};
 use crate::python::codec::key;
 
@@ -38,7 +37,7 @@ impl Merging {
 
     /// The reader of its result. A program without Parquet has no batches, and so needs no types.
     pub(super) fn results(&self) -> Results {
-        let stream = self.types.as_deref().and_then(decode_hex);
+        let stream = self.types.as_deref().and_then(|types| hex::decode(types).ok());
         let template = stream.and_then(|stream| Batch::read_arrow(&stream).ok());
         Results::new(&self.totals, template)
     }

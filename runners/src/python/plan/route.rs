@@ -204,11 +204,6 @@ impl fmt::Debug for Read {
     }
 }
 
-pub(super) fn decode_hex(hex: &str) -> Option<Vec<u8>> {
-    let byte = |digits: &[u8]| u8::from_str_radix(str::from_utf8(digits).ok()?, 16).ok();
-    hex.as_bytes().chunks(2).map(byte).collect()
-}
-
 /// A value in a filter. Its tag is one from [`tags`], or `i` for an integer, `f` for a float, or `b` for hexadecimal bytes.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(untagged)]
@@ -223,7 +218,7 @@ enum Literal {
 impl Literal {
     fn value(&self) -> Option<Value<'static>> {
         let text = |text: &String| Value::Text(text.clone().into_bytes().into());
-        let bytes = |hex: &String| Some(Value::Bytes(decode_hex(hex)?.into()));
+        let bytes = |hex: &String| Some(Value::Bytes(hex::decode(hex).ok()?.into()));
         match self {
             Self::Null => Some(Value::Null),
             Self::Bool(flag) => Some(Value::Bool(*flag)),
@@ -268,7 +263,7 @@ impl Read {
         let untyped = Batch::outline(&[Value::Struct(nulls.collect())]).ok_or(INVALID)?;
         let mut templates = vec![untyped.template];
         if let Some(hex) = &self.optional_types {
-            let stream = decode_hex(hex).ok_or(INVALID)?;
+            let stream = hex::decode(hex).map_err(|_| INVALID)?;
             templates.push(Batch::read_arrow(&stream)?);
         }
 

@@ -3,8 +3,8 @@
 use axum::http::Method;
 use axum::response::Response;
 use bytes::Bytes;
-use gristmill_cluster::control::commit::hex;
 use gristmill_proto::v1 as api;
+use hex::FromHex as _;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -32,7 +32,7 @@ struct StoredFile {
 
 /// Stores a file of an app in the cluster. Answers with its [`StoredFile`], or with the API's error.
 pub(in crate::web) async fn store_app_file(visit: &Visit, path: String, content: Bytes) -> Result<Response, Status> {
-    let digest = hex(&Sha256::digest(&content));
+    let digest = hex::encode(Sha256::digest(&content));
     let bytes = content.len() as u64;
     let address = format!("/v1/app-files/{}", encoded(&digest));
     let answer = forwarded(visit, Method::PUT, &address, content.into()).await?;
@@ -57,19 +57,10 @@ pub(super) fn parse_app_files(json: &str) -> Result<Vec<api::AppFile>, Mistake> 
         if files.iter().any(|file| file.path == path) {
             return Err(Mistake::SameName(path));
         }
-        let digest = parse_digest(&digest).ok_or(Mistake::DamagedList(Field::Files))?;
-        files.push(api::AppFile { path, digest: digest.into(), bytes });
+        let digest = <[u8; 32]>::from_hex(&digest).map_err(|_| Mistake::DamagedList(Field::Files))?;
+        files.push(api::AppFile { path, digest: digest.to_vec().into(), bytes });
     }
     Ok(files)
-}
-
-fn parse_digest(hex: &str) -> Option<Vec<u8>> {
-    if hex.len() != 64 {
-        return None;
-    }
-
-    let byte_at = |index: usize| u8::from_str_radix(hex.get(index..index + 2)?, 16).ok();
-    (0..64).step_by(2).map(byte_at).collect()
 }
 
 #[cfg(test)]

@@ -12,7 +12,6 @@ mod spec;
 
 use axum::http::StatusCode;
 use axum::response::Response;
-use gristmill_cluster::control::commit::hex;
 use gristmill_proto::prost::Message as _;
 use gristmill_proto::v1 as api;
 use sha2::{Digest as _, Sha256};
@@ -109,7 +108,7 @@ fn submission_key(form_key: &str, spec: &api::JobSpec) -> String {
     let mut hasher = Sha256::new();
     hasher.update(form_key);
     hasher.update(spec.encode_to_vec());
-    hex(&hasher.finalize())
+    hex::encode(hasher.finalize())
 }
 
 /// Finds an app of this master by its name, or a pushed one by NAME@VERSION.

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use clap::{Arg, ArgMatches, Command};
-use gristmill_cluster::control::commit::hex;
 use gristmill_cluster::control::limits;
 use gristmill_engine::registry::{Entry, Files};
 use gristmill_proto::v1 as api;
@@ -168,7 +167,7 @@ pub(super) fn send(channel: Client, sources: &[(String, PathBuf)]) -> Result<Vec
         }
 
         let bytes = fs::read(path).map_err(failed("read", path))?;
-        let name = hex(&file.digest);
+        let name = hex::encode(&file.digest);
         let end = api::PutEnd { bytes: bytes.len() as u64, crc32c: crc32c::crc32c(&bytes) };
         let begin = Part::Begin(api::PutBegin { name, overwrite: false });
         let content = bytes.chunks(PIECE).map(|piece| Part::Content(piece.to_vec().into())).collect::<Vec<_>>();
@@ -364,8 +363,7 @@ fn print(matches: &ArgMatches, apps: &[api::PushedApp]) -> Result<(), Failure> {
         "json" => {
             let as_json = |pushed: &api::PushedApp| {
                 let app = pushed.app.clone().unwrap_or_default();
-                let file =
-                    |file: &api::AppFile| json!({"path": file.path, "bytes": file.bytes, "sha256": hex(&file.digest)});
+                let file = |file: &api::AppFile| json!({"path": file.path, "bytes": file.bytes, "sha256": hex::encode(&file.digest)});
                 let files: Vec<_> = app.files.iter().map(file).collect();
                 json!({
                     "name": pushed.name, "version": pushed.version, "kind": app.name, "arguments": app.arguments,

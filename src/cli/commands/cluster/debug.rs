@@ -13,7 +13,6 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use clap::{Arg, ArgMatches, Command, value_parser};
-use gristmill_cluster::control::commit::hex;
 use gristmill_cluster::control::limits::FILE_BYTES;
 use gristmill_cluster::node;
 use gristmill_cluster::node::task_size::Division;
@@ -533,7 +532,7 @@ fn app_files(channel: &Client, app: &api::App, folder: &Path) -> Result<BTreeMap
     private::create_folder(&app_folder).map_err(file_error("create", &app_folder))?;
 
     for file in &app.files {
-        let path = app_folder.join(hex(&file.digest));
+        let path = app_folder.join(hex::encode(&file.digest));
         let is_new = downloaded.insert(path.clone());
         if is_new {
             let request = api::GetFileRequest { digest: file.digest.clone() };

@@ -80,7 +80,7 @@ fn report_json(report: &Report) -> Value {
         let peers = peers.iter().map(|peer| json!({"id": id_text(peer.id), "address": peer.address}));
         peers.collect::<Vec<_>>()
     };
-    let chain: String = report.chain.iter().map(|byte| format!("{byte:02x}")).collect();
+    let chain = hex::encode(report.chain);
     json!({
         "ok": true,
         "node": id_text(report.identity.node),

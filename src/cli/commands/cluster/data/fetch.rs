@@ -294,7 +294,7 @@ fn check(url: &Url, file: &mut File, expected: &str) -> Result<(), Failure> {
     };
 
     let digest = hash().map_err(|e: io::Error| Failure::System("read a temporary file", e))?;
-    let actual: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
+    let actual = hex::encode(digest);
     if actual != expected {
         return Err(Failure::Output(format!(
             "{url} has the SHA-256 {actual} instead of {expected}; the file was not stored"

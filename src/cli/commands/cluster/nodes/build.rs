@@ -44,9 +44,8 @@ fn linker_build_id<'p>(program: impl ReadRef<'p>) -> object::read::Result<Option
         let Some(mut notes) = part.notes(endian, program)? else { continue };
         while let Some(note) = notes.next()? {
             if note.name() == ELF_NOTE_GNU && note.n_type(endian) == NT_GNU_BUILD_ID {
-                let first_bytes = note.desc().iter().take(8);
-                let hex = first_bytes.map(|byte| format!("{byte:02x}")).collect();
-                return Ok(Some(hex));
+                let id = note.desc();
+                return Ok(Some(hex::encode(id.get(..8).unwrap_or(id))));
             }
         }
     }

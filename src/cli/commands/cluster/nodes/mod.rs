@@ -290,7 +290,7 @@ fn default_name(data: &Path) -> String {
     let folder = std::path::absolute(data).unwrap_or_else(|_| data.into());
     let digest: [u8; 32] = Sha256::digest(folder.as_os_str().as_encoded_bytes()).into();
     let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    format!("{machine}-{:02x}{:02x}{:02x}", digest[0], digest[1], digest[2])
+    format!("{machine}-{}", hex::encode(&digest[..3]))
 }
 
 pub(super) fn run(program: &str, role: &str, entries: &[Entry], matches: &ArgMatches) -> Result<(), Failure> {
