@@ -4,6 +4,8 @@
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 
+use percent_encoding::percent_decode;
+
 /// Schemes of the URLs of buckets.
 const BUCKETS: [&str; 3] = ["s3", "az", "gs"];
 
@@ -32,7 +34,7 @@ pub(crate) fn path(location: &OsStr, otherwise: &str) -> Result<OsString, String
     }
 
     match rest.strip_prefix(b"localhost").unwrap_or(rest) {
-        path @ [b'/', ..] => Ok(OsString::from_vec(decoded(path))),
+        path @ [b'/', ..] => Ok(OsString::from_vec(percent_decode(path).collect())),
         _ => Err("this file URL names another machine; write an absolute path, as in file:///path".into()),
     }
 }
@@ -46,26 +48,6 @@ fn url(text: &[u8]) -> Option<(&str, &[u8])> {
         return None;
     }
     Some((scheme, &text[end + 3..]))
-}
-
-/// Decodes `%XX`. A `%` that is not followed by two hexadecimal digits is kept as it is.
-fn decoded(mut path: &[u8]) -> Vec<u8> {
-    let digit = |byte: &u8| char::from(*byte).to_digit(16).map(|n| n as u8);
-    let mut out = Vec::with_capacity(path.len());
-    while let Some(byte) = path.first() {
-        let code = match path {
-            [b'%', high, low, ..] => digit(high).zip(digit(low)).map(|(high, low)| high * 16 + low),
-            _ => None,
-        };
-        if let Some(code) = code {
-            out.push(code);
-            path = &path[3..];
-        } else {
-            out.push(*byte);
-            path = &path[1..];
-        }
-    }
-    out
 }
 
 #[cfg(test)]

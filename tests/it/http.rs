@@ -67,20 +67,7 @@ impl Request {
 }
 
 fn decoded(text: &str) -> String {
-    let mut bytes = Vec::new();
-    let mut rest = text.as_bytes();
-    while let [first, after @ ..] = rest {
-        rest = after;
-        bytes.push(match first {
-            b'%' => {
-                let (hex, after) = rest.split_at(2);
-                rest = after;
-                u8::from_str_radix(std::str::from_utf8(hex).unwrap(), 16).unwrap()
-            }
-            _ => *first,
-        });
-    }
-    String::from_utf8(bytes).unwrap()
+    percent_encoding::percent_decode_str(text).decode_utf8().unwrap().into_owned()
 }
 
 /// Listens at a new address, and passes each connection to `each`, for as long as the test process runs.

@@ -183,7 +183,7 @@ fn escaped(text: &[u8], special: impl Fn(u8) -> bool, mut put: impl FnMut(&[u8])
         put(&rest[..n]);
         rest = &rest[n..];
         if let Some((byte, others)) = rest.split_first() {
-            put(format!("%{byte:02X}").as_bytes());
+            put(percent_encoding::percent_encode_byte(*byte).as_bytes());
             rest = others;
         }
     }

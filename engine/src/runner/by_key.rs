@@ -3,7 +3,6 @@
 //! file.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::io::{self, Write};
 use std::ops::Range;
 
@@ -173,7 +172,7 @@ fn escaped(name: &[u8]) -> String {
     let mut text = String::new();
     let escape = |text: &mut String, bytes: &[u8]| {
         for byte in bytes {
-            let _ = write!(text, "%{byte:02X}");
+            text.push_str(percent_encoding::percent_encode_byte(*byte));
         }
     };
     let is_reserved = name.starts_with(b".") || name.starts_with(b"_") || name.starts_with(b"part-");

@@ -24,6 +24,8 @@ use std::time::Duration;
 
 use gristmill_cluster::control::pools::RESERVED;
 use gristmill_cluster::node::pods::Pool;
+use jiff::SpanRelativeTo;
+use jiff::fmt::friendly::SpanParser;
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use serde::Deserialize;
 use serde_json::Value;
@@ -222,25 +224,11 @@ fn generation(template: &PodTemplateSpec, slots: u32, capabilities: &[String]) -
 
 /// Parses a duration such as "90s", "5m" or "1h30m".
 fn duration(field: &str, text: &str, (min, max): (Duration, Duration)) -> Result<Duration, String> {
-    let invalid = || format!("{field}: {text:?} is not a duration; write it as 90s, 5m or 1h30m");
-    let mut total = Duration::ZERO;
-    let mut rest = text;
-
-    // Units must come in this order, each at most once.
-    for (unit, seconds) in [('d', 24 * 3600), ('h', 3600), ('m', 60), ('s', 1_u64)] {
-        let digit_count = rest.bytes().take_while(u8::is_ascii_digit).count();
-        let (digits, after_digits) = rest.split_at(digit_count);
-        if let Some(after) = after_digits.strip_prefix(unit) {
-            let number: u64 = digits.parse().map_err(|_| invalid())?;
-            let more = number.checked_mul(seconds).map(Duration::from_secs).ok_or_else(invalid)?;
-            total = total.checked_add(more).ok_or_else(invalid)?;
-            rest = after;
-        }
-    }
-
-    if !rest.is_empty() || text.is_empty() {
-        return Err(invalid());
-    }
+    let total = SpanParser::new()
+        .parse_span(text)
+        .and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()))
+        .and_then(Duration::try_from)
+        .map_err(|_| format!("{field}: {text:?} is not a duration; write it as 90s, 5m or 1h30m"))?;
 
     if !(min..=max).contains(&total) {
         return Err(format!("{field}: {text} is not between {} s and {} s", min.as_secs(), max.as_secs()));

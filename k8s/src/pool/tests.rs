@@ -111,9 +111,7 @@ fn durations_are_parsed_with_their_units() {
     for (text, seconds) in [("90s", 90), ("5m", 300), ("1h30m", 5_400), ("1d2h3m4s", 93_784), ("0s", 0)] {
         assert_eq!(duration("idle", text, any), Ok(Duration::from_secs(seconds)), "{text}");
     }
-    for text in
-        ["", "5", "m", "5m5", "5s1m", "5m5m", "-5m", "1.5h", "5 m", "99999999999999999999s", "9999999999999999999d"]
-    {
+    for text in ["", "5", "m", "5m5", "5s1m", "5m5m", "-5m", "1mo", "99999999999999999999s", "9999999999999999999d"] {
         assert!(duration("idle", text, any).is_err(), "{text}");
     }
 }

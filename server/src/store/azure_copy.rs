@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use backon::{BackoffBuilder as _, ExponentialBuilder};
 use gristmill_cluster::store::{Error, Kind};
 use object_store::azure::MicrosoftAzure;
 use object_store::path::Path;
@@ -16,15 +17,21 @@ use super::failure;
 
 /// Time limit for a copy.
 const TIME_LIMIT: Duration = Duration::from_secs(1800);
-/// First and longest pause between checks.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(5));
+/// The pauses between checks.
+const PAUSES: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_millis(50))
+    .with_max_delay(Duration::from_secs(5))
+    .without_max_times();
 
 /// Waits until the copy at `key` has all `size` bytes of its source. Deletes a copy that failed.
 pub(super) async fn wait(client: &MicrosoftAzure, key: &Path, size: u64, tries: usize) -> Result<(), Error> {
     let begun = Instant::now();
     let mut failures = 0;
-    let (mut pause, longest) = PAUSES;
-    while begun.elapsed() < TIME_LIMIT {
+    for pause in PAUSES.build() {
+        if begun.elapsed() >= TIME_LIMIT {
+            break;
+        }
+
         let found = client.get_opts(key, GetOptions { head: true, ..Default::default() }).await;
         let (status, is_complete) = match found {
             Ok(found) => {
@@ -54,7 +61,6 @@ pub(super) async fn wait(client: &MicrosoftAzure, key: &Path, size: u64, tries: 
         }
 
         sleep(pause).await;
-        pause = longest.min(pause * 2);
     }
 
     Err(Error::new(

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use backon::{ExponentialBuilder, Retryable as _};
 use gristmill_cluster::store::{Error, Kind};
 use object_store::aws::AmazonS3;
 use object_store::client::HttpClient;
@@ -13,9 +14,12 @@ use object_store::multipart::{MultipartStore as _, PartId};
 use object_store::path::Path;
 use object_store::signer::{SignedUrlOptions, Signer as _};
 use object_store::{HeaderMap, HeaderValue, MultipartId, ObjectMeta};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use quick_xml::escape::escape;
+use quick_xml::events::Event;
 use reqwest::Method;
 use reqwest::header::CONTENT_LENGTH;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::failure;
 use super::objects::Limits;
@@ -23,6 +27,8 @@ use super::upload::changed_means_exists;
 
 /// Validity of a signed URL.
 const URL_LIFETIME: Duration = Duration::from_secs(900);
+/// The bytes of a key that are percent-encoded in a header.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 /// An uploaded part, as XML for the request that completes the upload: its entity tag, and its checksum if
 /// `AWS_CHECKSUM_ALGORITHM` asks for one.
@@ -45,10 +51,8 @@ impl From<&PartId> for Part {
     /// The library's id of a part is its entity tag, or XML if the part has checksums.
     fn from(part: &PartId) -> Self {
         let id = &part.content_id;
-        Self::from_xml(id, "e_tag", ["checksum_sha256", "checksum_crc64nvme"]).unwrap_or_else(|| {
-            let tag = id.replace('&', "&amp;").replace('<', "&lt;").replace('"', "&quot;");
-            Self(format!("<ETag>{tag}</ETag>"))
-        })
+        Self::from_xml(id, "e_tag", ["checksum_sha256", "checksum_crc64nvme"])
+            .unwrap_or_else(|| Self(format!("<ETag>{}</ETag>", escape(id))))
     }
 }
 
@@ -124,7 +128,7 @@ impl<'s> Signed<'s> {
         id: &MultipartId,
         meta: &ObjectMeta,
     ) -> Result<Vec<Part>, Error> {
-        let source = format!("{}/{}", self.bucket()?, escaped(from.as_ref()));
+        let source = format!("{}/{}", self.bucket()?, utf8_percent_encode(from.as_ref(), ESCAPED));
         let mut parts = Vec::new();
         let mut offset = 0;
         while offset < meta.size {
@@ -187,23 +191,15 @@ impl<'s> Signed<'s> {
         body: String,
     ) -> Result<String, Error> {
         let begun = Instant::now();
-        let (mut pause, longest) = self.limits.pauses;
-        for tried in 1.. {
-            let result = self.send_once(&method, key, query, &signed, &unsigned, &body).await;
-            match result {
-                Err(e) if e.kind == Kind::Retryable => {
-                    let may_retry = tried < self.limits.tries && begun.elapsed() < self.limits.within;
-                    if !may_retry {
-                        return Err(e);
-                    }
-                }
-                result => return result,
-            }
+        let (first_pause, longest_pause) = self.limits.pauses;
+        let pauses = ExponentialBuilder::new()
+            .with_min_delay(first_pause)
+            .with_max_delay(longest_pause)
+            .with_max_times(self.limits.tries.saturating_sub(1));
 
-            sleep(pause).await;
-            pause = longest.min(pause * 2);
-        }
-        Err(Error::new(Kind::Retryable, format!("cannot {} {}", self.action, self.subject)))
+        let send = || self.send_once(&method, key, query, &signed, &unsigned, &body);
+        let may_retry = |e: &Error| e.kind == Kind::Retryable && begun.elapsed() < self.limits.within;
+        send.retry(pauses).when(may_retry).await
     }
 
     async fn send_once(
@@ -245,24 +241,19 @@ impl<'s> Signed<'s> {
     }
 }
 
-/// Escapes a key for use in a header.
-fn escaped(key: &str) -> String {
-    let mut escaped = String::new();
-    for byte in key.bytes() {
-        if byte.is_ascii_alphanumeric() || b"/-_.~".contains(&byte) {
-            escaped.push(char::from(byte));
-        } else {
-            escaped += &format!("%{byte:02X}");
+/// The content of the first element with this name, still escaped.
+fn element(xml: &str, name: &str) -> Option<String> {
+    let mut reader = quick_xml::Reader::from_str(xml);
+    loop {
+        match reader.read_event().ok()? {
+            Event::Start(tag) if tag.name().as_ref() == name.as_bytes() => {
+                let content = reader.read_text(tag.name()).ok()?;
+                return Some(content.decode().ok()?.into_owned());
+            }
+            Event::Eof => return None,
+            _ => {}
         }
     }
-    escaped
-}
-
-/// The text inside the first element with this name.
-fn element<'t>(text: &'t str, name: &str) -> Option<&'t str> {
-    let (_, after) = text.split_once(&format!("<{name}>"))?;
-    let (inner, _) = after.split_once(&format!("</{name}>"))?;
-    Some(inner)
 }
 
 #[cfg(test)]
@@ -271,8 +262,9 @@ mod tests {
 
     #[test]
     fn keys_are_escaped_and_elements_are_found() {
-        assert_eq!(escaped("a/b c/é~.-_"), "a/b%20c/%C3%A9~.-_");
-        assert_eq!(element("<R><ETag>&quot;x&quot;</ETag></R>", "ETag"), Some("&quot;x&quot;"));
+        assert_eq!(utf8_percent_encode("a/b c/é~.-_", ESCAPED).to_string(), "a/b%20c/%C3%A9~.-_");
+        assert_eq!(element("<R><ETag>&quot;x&quot;</ETag></R>", "ETag").unwrap(), "&quot;x&quot;");
+        assert_eq!(element("<?xml version=\"1.0\"?>\n<R><ETag xmlns=\"s3\">x</ETag></R>", "ETag").unwrap(), "x");
         assert_eq!(element("<R></R>", "ETag"), None);
     }
 

@@ -8,11 +8,12 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::{RawPathParams, Request};
-use axum::http::header::{COOKIE, SET_COOKIE};
-use axum::http::{HeaderValue, StatusCode};
+use axum::http::StatusCode;
+use axum::http::header::SET_COOKIE;
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
+use cookie::Cookie;
 use gristmill_proto::v1 as api;
 use serde::Deserialize;
 use subtle::ConstantTimeEq as _;
@@ -20,6 +21,7 @@ use tonic::Status;
 use tonic::service::Routes;
 
 use super::live::{Snapshot, Subject, event_stream};
+use super::session::{cookie_values, set_cookie};
 use super::{asset, document, http, query, refused, with_security_headers};
 use crate::dates::now_ms;
 use crate::net::listener::{Error, Listener};
@@ -153,17 +155,15 @@ impl Gate {
         }
 
         let mut response = next.run(request).await;
-        let cookie = format!("{}={}; Path=/; HttpOnly; SameSite=Strict", self.cookie_name, self.token);
-        if is_in_query && let Ok(cookie) = HeaderValue::try_from(cookie) {
+        let cookie = Cookie::build((self.cookie_name.as_str(), self.token.as_str())).path("/");
+        if is_in_query && let Some(cookie) = set_cookie(cookie) {
             response.headers_mut().insert(SET_COOKIE, cookie);
         }
         response
     }
 
     fn is_in_cookie(&self, request: &Request) -> bool {
-        let lines = request.headers().get_all(COOKIE).iter().filter_map(|header| header.to_str().ok());
-        let mut cookies = lines.flat_map(|line| line.split(';')).filter_map(|cookie| cookie.trim().split_once('='));
-        cookies.any(|(name, value)| name == self.cookie_name && self.is_token(value))
+        cookie_values(request.headers(), &self.cookie_name).any(|value| self.is_token(value))
     }
 
     fn is_token(&self, text: &str) -> bool {

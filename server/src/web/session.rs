@@ -13,6 +13,7 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::http::header::{AUTHORIZATION, COOKIE, HOST};
 use axum::http::{HeaderMap, HeaderValue, Method};
+use cookie::{CookieBuilder, SameSite};
 use gristmill_cluster::control::ids::job_name;
 use gristmill_engine::registry::Entry;
 use gristmill_proto::v1 as api;
@@ -87,20 +88,30 @@ impl Cookie<'_> {
     /// The value of a `Set-Cookie` header. If `secure` is set, browsers send the cookie only over TLS.
     pub(super) fn header(&self, secure: bool) -> Option<HeaderValue> {
         let Self { name, value, path, max_age_s } = self;
-        let secure = if secure { "; Secure" } else { "" };
-        let cookie = format!("{name}={value}; Path={path}; Max-Age={max_age_s}; HttpOnly; SameSite=Strict{secure}");
-        let mut cookie = HeaderValue::try_from(cookie).ok()?;
-        cookie.set_sensitive(true);
-        Some(cookie)
+        let max_age = cookie::time::Duration::seconds(i64::try_from(*max_age_s).unwrap_or(i64::MAX));
+        let cookie = cookie::Cookie::build((*name, *value)).path(*path).max_age(max_age).secure(secure);
+        set_cookie(cookie)
     }
 }
 
+/// The value of a `Set-Cookie` header that keeps the cookie from scripts and from other sites.
+pub(super) fn set_cookie(cookie: CookieBuilder<'_>) -> Option<HeaderValue> {
+    let cookie = cookie.http_only(true).same_site(SameSite::Strict).build();
+    let mut header = HeaderValue::try_from(cookie.to_string()).ok()?;
+    header.set_sensitive(true);
+    Some(header)
+}
+
+/// The values of a request's cookies with this name.
+pub(super) fn cookie_values<'h>(headers: &'h HeaderMap, name: &str) -> impl Iterator<Item = &'h str> {
+    let lines = headers.get_all(COOKIE).into_iter().filter_map(|header| header.to_str().ok());
+    let cookies = lines.flat_map(cookie::Cookie::split_parse).flatten();
+    cookies.filter(move |cookie| cookie.name() == name).filter_map(|cookie| cookie.value_raw())
+}
+
 /// The value of a request's cookie; `None` if it is missing or empty.
-pub(super) fn read_cookie<'h>(headers: &'h HeaderMap, wanted: &str) -> Option<&'h str> {
-    let lines = headers.get_all(COOKIE).iter().filter_map(|header| header.to_str().ok());
-    let mut cookies = lines.flat_map(|line| line.split(';')).filter_map(|cookie| cookie.trim().split_once('='));
-    let (_, value) = cookies.find(|(name, value)| *name == wanted && !value.is_empty())?;
-    Some(value)
+pub(super) fn read_cookie<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
+    cookie_values(headers, name).find(|value| !value.is_empty())
 }
 
 impl Web {

@@ -73,6 +73,9 @@ pub(super) fn read_echoed(prompt: &str, advice: &str) -> Result<String, Failure>
 
 /// Turns off the terminal's echo until it is dropped. Ctrl-C is read as a byte that ends the line, not sent as a
 /// signal, so that the terminal's settings are always restored.
+///
+/// `rpassword` does not fit: it shows the prompt before it turns the echo off, drops tabs, leaves copies as its buffer
+/// grows, and needs a controlling terminal, which `su -c` does not give.
 struct HiddenInput {
     before: Termios,
     interrupt: Option<u8>,

@@ -6,6 +6,7 @@ use std::io::{self, Read as _, Seek as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use backon::{BackoffBuilder as _, ExponentialBuilder};
 use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
 use gristmill_cluster::store::Name;
 use indicatif::ProgressBar;
@@ -19,10 +20,10 @@ use crate::cli::output::{Failure, say, stdout};
 use gristmill_engine::sizes::{Size, counted};
 
 /// Number of consecutive attempts without progress after which a download fails.
-const MAX_ATTEMPTS: u32 = 6;
-/// Backoff between attempts. The delay doubles after each failure.
-const FIRST_PAUSE: Duration = Duration::from_millis(200);
-const MAX_PAUSE: Duration = Duration::from_secs(10);
+const MAX_ATTEMPTS: usize = 6;
+/// The pauses between those attempts.
+const PAUSES: ExponentialBuilder =
+    ExponentialBuilder::new().with_min_delay(Duration::from_millis(200)).with_max_times(MAX_ATTEMPTS - 1);
 /// Time limit for opening a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest time without data on a connection.
@@ -166,8 +167,7 @@ fn permanent(url: &Url, why: impl std::fmt::Display) -> AttemptError {
 async fn download(web: &Client, url: &Url, file: &mut File, bar: &ProgressBar) -> Result<(), Failure> {
     // Version of the remote file that the bytes downloaded so far came from. Needed to resume.
     let mut version = None;
-    let mut attempts = 1;
-    let mut pause = FIRST_PAUSE;
+    let mut pauses = PAUSES.build();
 
     loop {
         let before = length(file)?;
@@ -177,19 +177,15 @@ async fn download(web: &Client, url: &Url, file: &mut File, bar: &ProgressBar) -
             Err(AttemptError::Transient(why)) => why,
         };
         if length(file)? > before {
-            attempts = 1;
-            pause = FIRST_PAUSE;
+            pauses = PAUSES.build();
         }
 
-        if attempts >= MAX_ATTEMPTS {
+        let Some(pause) = pauses.next() else {
             return Err(Failure::Output(format!(
                 "cannot fetch {url}: {why}; gave up after {MAX_ATTEMPTS} attempts, try again later"
             )));
-        }
-
-        attempts += 1;
+        };
         tokio::time::sleep(pause).await;
-        pause = MAX_PAUSE.min(pause * 2);
     }
 }
 

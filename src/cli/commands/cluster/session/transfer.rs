@@ -7,9 +7,10 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use backon::{ConstantBuilder, Retryable as _};
 use gristmill_engine::job::Observer;
 use gristmill_proto::v1 as api;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::client::{Client, Error, ErrorKind};
 
@@ -55,31 +56,23 @@ async fn retried<T, F>(observer: &dyn Observer, attempt: impl Fn() -> F) -> Resu
 where
     F: Future<Output = Result<T, Error>>,
 {
-    let mut outage_began = None;
-    let mut has_failed = false;
+    let mut outage_began: Option<Instant> = None;
     let mut attempts = 0;
-    loop {
-        let error = match attempt().await {
-            Ok(done) => return Ok(done),
-            Err(error) => error,
-        };
-
-        let may_retry = if error.is_store_outage {
+    let may_retry = |error: &Error| {
+        if error.is_store_outage {
             if outage_began.is_none() {
                 observer.note(&format!("waiting for the cluster's store, for up to an hour: {error}"));
             }
-            outage_began.get_or_insert_with(Instant::now).elapsed() < MAX_OUTAGE
-        } else {
-            attempts += 1;
-            attempts < ATTEMPTS && is_temporary(&error, has_failed)
-        };
-        if !may_retry {
-            return Err(error);
+            return outage_began.get_or_insert_with(Instant::now).elapsed() < MAX_OUTAGE;
         }
 
-        has_failed = true;
-        sleep(PAUSE).await;
-    }
+        let has_failed_before = attempts > 0 || outage_began.is_some();
+        attempts += 1;
+        attempts < ATTEMPTS && is_temporary(error, has_failed_before)
+    };
+
+    let pauses = ConstantBuilder::new().with_delay(PAUSE).without_max_times();
+    attempt.retry(pauses).when(may_retry).await
 }
 
 fn is_temporary(error: &Error, has_failed_before: bool) -> bool {
