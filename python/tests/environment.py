@@ -1,7 +1,7 @@
 """Importing this module sets the environment of the package's tests. As a script, it runs a command in that environment.
 
 The tests use the program that `cargo test` has built, with the package as it is now. GRISTMILL_PROGRAM names a program to test with
-its embedded package instead, and GRISTMILL_PACKAGE another package for the calling side.
+its embedded package instead.
 """
 
 from __future__ import annotations
@@ -12,11 +12,11 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
-PACKAGE = os.environ.get("GRISTMILL_PACKAGE", str(ROOT / "python"))
+PACKAGE = str(ROOT / "python")
 
 if "GRISTMILL_PROGRAM" not in os.environ:
     os.environ["GRISTMILL_PROGRAM"] = str(TARGET / "debug/gristmill")
-    os.environ["GRISTMILL_PYTHON_SOURCES"] = str(ROOT / "python")
+    os.environ["GRISTMILL_PYTHON_SOURCES"] = PACKAGE
 
 os.environ.update(
     GRISTMILL_TOOLS=str(TARGET / "tools"),
