@@ -14,14 +14,15 @@ use crate::memory::largest_while;
 
 /// Maximum bytes to decode, as content can be a thousand times as large as its file.
 const MAX_CONTENT: u64 = 1 << 20;
-/// Largest allocation of a decoder in addition to its output, in bytes. zstd's window is not allocated by Rust, and the
-/// codec limits it.
+/// Largest allocation of a decoder in addition to its output, in bytes. The windows of zstd and xz are not allocated
+/// by Rust, and the codec limits them.
 const MAX_ALLOCATION: usize = 16 << 20;
 
 // Meanings of the input's first byte.
 const MODE_PLAIN_INPUT: u8 = 4;
 const MODE_TWO_FRAMES: u8 = 8;
 const MODE_UNCHECKED: u8 = 0xc0;
+const MODE_XZ: u8 = 0xfc;
 
 /// Codecs without a reference decoder.
 const UNCHECKED: [Compression; 4] =
@@ -34,6 +35,9 @@ pub fn run(data: &[u8]) {
     let step = usize::from(data.byte()) * 7 + 1;
     let change_count = data.byte() % 4;
     let codec_index = usize::from(mode % 4);
+    if mode >= MODE_XZ {
+        return unchecked(Compression::Xz, data.0, step);
+    }
     if mode >= MODE_UNCHECKED {
         return unchecked(UNCHECKED[codec_index], data.0, step);
     }

@@ -5,7 +5,7 @@ use std::fmt;
 use std::io::{self, Read};
 use std::str::FromStr;
 
-use encoding_rs::{Decoder, DecoderResult, UTF_8};
+use encoding_rs::{Decoder, DecoderResult, UTF_8, UTF_16BE, UTF_16LE};
 
 use crate::error::Advice;
 
@@ -72,6 +72,16 @@ impl Encoding {
 
     pub(crate) fn is_utf8(self) -> bool {
         self.0 == UTF_8
+    }
+
+    pub(super) fn is_utf16(self) -> bool {
+        self.0 == UTF_16LE || self.0 == UTF_16BE
+    }
+
+    /// Converts `bytes` with any byte order mark. Invalid bytes become U+FFFD.
+    pub(super) fn decode_lossy(self, bytes: &[u8]) -> String {
+        let (text, _) = self.0.decode_without_bom_handling(bytes);
+        text.into_owned()
     }
 }
 

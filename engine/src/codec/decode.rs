@@ -15,6 +15,7 @@ pub(super) const BZIP2_MAGIC: &[u8] = b"BZh";
 pub(super) const LZ4_MAGIC: &[u8] = &[0x04, 0x22, 0x4d, 0x18];
 pub(super) const LZ4_LEGACY_MAGIC: &[u8] = &[0x02, 0x21, 0x4c, 0x18];
 pub(super) const LZW_MAGIC: &[u8] = &[0x1f, 0x9d];
+pub(super) const XZ_MAGIC: &[u8] = b"\xfd7zXZ\0";
 /// Last three bytes of a skippable frame's magic number, in both zstd and lz4. The first byte is 0x50 to 0x5f.
 const SKIPPABLE_MAGIC_TAIL: &[u8] = &[0x2a, 0x4d, 0x18];
 /// Length of a skippable frame's header in bytes: magic number and content length.
@@ -33,7 +34,7 @@ const BGZF_END_MARK_LEN: u16 = 28;
 /// but zero bytes after the last gzip member are accepted as padding, as GNU gzip does. Checksums are optional in the
 /// LZ4 format (the `lz4` tool writes one), so in LZ4 frames without them a corrupt byte can go undetected.
 ///
-/// Memory is bounded by the format: 128 MiB of window for zstd
+/// Memory is bounded by the format: 128 MiB of window for zstd and xz
 /// ([`ZSTD_WINDOW_LOG_MAX`](super::ZSTD_WINDOW_LOG_MAX)), 32 MiB for the blocks of Hadoop, 13 MiB for lz4, 4 MiB for
 /// bzip2, well under 1 MiB for the others.
 ///
@@ -83,7 +84,7 @@ impl<'s> Decoder<'s> {
         Ok(Self { codec, kind, name, state: State::Fresh, awaits_end_mark: false })
     }
 
-    /// Creates a decoder that also accepts zstd windows above 128 MiB, as long as they fit into the memory budget
+    /// Creates a decoder that also accepts windows above 128 MiB, as long as they fit into the memory budget
     /// `windows`.
     pub(crate) fn with_window_budget(
         kind: Compression,
@@ -204,8 +205,8 @@ impl<'s> Decoder<'s> {
         if error.kind() == io::ErrorKind::UnexpectedEof {
             return self.truncated();
         }
-        if self.kind == Compression::Zstd && error.kind() == io::ErrorKind::OutOfMemory {
-            return self.unsupported("a zstd frame whose window exceeds its memory", ADVICE);
+        if matches!(self.kind, Compression::Zstd | Compression::Xz) && error.kind() == io::ErrorKind::OutOfMemory {
+            return self.unsupported("a frame whose window exceeds its memory", ADVICE);
         }
 
         let cause = lz4::cause(error).unwrap_or_else(|| error.to_string().to_lowercase());
@@ -274,6 +275,7 @@ fn recognise(kind: Compression, head: &[u8]) -> Next {
         Compression::Bzip2 => BZIP2_MAGIC,
         Compression::Lz4 => LZ4_MAGIC,
         Compression::Lzw => LZW_MAGIC,
+        Compression::Xz => XZ_MAGIC,
         // The low four bits are the compression method, always 8. The high bits encode the window size.
         Compression::Deflate if head.first().is_some_and(|byte| byte & 15 == 8) => &[],
         Compression::Deflate => &[0x78],

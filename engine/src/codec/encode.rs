@@ -56,7 +56,7 @@ impl<W: Write> Encoder<W> {
                 encoder.include_checksum(true)?;
                 Stream::Zstd(encoder)
             }
-            Compression::Lz4 | Compression::Lz4Blocks | Compression::Snappy | Compression::Lzw => {
+            Compression::Xz | Compression::Lz4 | Compression::Lz4Blocks | Compression::Snappy | Compression::Lzw => {
                 let message = format!("{kind} outputs are not supported; choose gzip, zstd, bzip2 or deflate");
                 return Err(io::Error::new(io::ErrorKind::Unsupported, message));
             }

@@ -41,11 +41,6 @@ impl<'s> Compressed<'s> {
 
     /// The next `len` bytes without consuming them; fewer only at the end of the file.
     pub(super) fn peek(&mut self, len: usize) -> io::Result<&[u8]> {
-        self.at_least(len).map(|bytes| &bytes[..len.min(bytes.len())])
-    }
-
-    /// Like [`Compressed::peek`], but returns all buffered bytes, which may be more than `len`.
-    pub(super) fn at_least(&mut self, len: usize) -> io::Result<&[u8]> {
         debug_assert!(len <= BUFFER_LEN);
         while self.end - self.start < len {
             let read = self.refill()?;
@@ -53,7 +48,7 @@ impl<'s> Compressed<'s> {
                 break;
             }
         }
-        Ok(&self.buffer[self.start..self.end])
+        Ok(&self.buffer[self.start..self.end.min(self.start + len)])
     }
 
     /// Consumes `len` bytes; false if the file ends before that.

@@ -1,26 +1,23 @@
 //! Compressed inputs and outputs. `detect()` finds the codec of a file by its first bytes, a streaming [`Decoder`]
-//! reports truncated files, and an [`Encoder`] writes outputs. [`charset`] converts other encodings of text to UTF-8.
+//! reports truncated files, and an [`Encoder`] writes outputs. [`charset`] converts other encodings of text to UTF-8,
+//! and [`is_binary`] finds inputs that are not text.
 //!
 //! Formats: gzip (RFC 1952), Zstandard (RFC 8878), bzip2, the LZ4 frame format (lz4/doc/lz4_Frame_format.md, version
 //! 1.6), zlib (RFC 1950), Hadoop's block format for snappy and LZ4, the LZW of compress(1), and xz. A compressed file
 //! cannot be split: one reader decodes it from its first byte to its last. This module does not open files.
-//! Libraries decode most formats; gzip, the most common for large inputs, has a faster decoder here (`gzip`, `inflate`).
 
+mod binary;
 mod blocks;
 pub mod charset;
 mod decode;
 mod detect;
 mod encode;
 mod frames;
-mod gzip;
-mod huffman;
-mod inflate;
 mod input_buffer;
+mod libraries;
 mod lz4;
 mod lzw;
-mod phrase;
 pub(crate) mod window;
-pub(crate) mod xz;
 
 use std::ffi::OsStr;
 use std::fmt;
@@ -29,9 +26,10 @@ use std::path::Path;
 use std::str::FromStr;
 use std::sync::Arc;
 
+pub use binary::is_binary;
 pub use decode::Decoder;
-pub use detect::{Foreign, HEAD, detect};
-pub(crate) use detect::{PARQUET, XZ, may_have_magic_number, media};
+pub use detect::{HEAD, detect};
+pub(crate) use detect::{has_parquet_magic, needs_longer_head};
 pub use encode::Encoder;
 
 /// Base-2 logarithm of the largest zstd window that [`Decoder::new`] accepts: 2^27 bytes = 128 MiB. Windows up to this
@@ -57,16 +55,19 @@ pub enum Compression {
     Lz4Blocks,
     /// As written by compress(1).
     Lzw,
+    /// The .xz format.
+    Xz,
 }
 
 impl Compression {
     /// All codecs that have a name of their own, in display order. `Lz4Blocks` shares the name of `Lz4`.
-    pub const ALL: [Self; 7] = [Self::Gzip, Self::Zstd, Self::Bzip2, Self::Lz4, Self::Deflate, Self::Snappy, Self::Lzw];
+    pub const ALL: [Self; 8] =
+        [Self::Gzip, Self::Zstd, Self::Bzip2, Self::Lz4, Self::Deflate, Self::Snappy, Self::Lzw, Self::Xz];
 
     /// The codec that a path's last extension indicates, if any, ignoring ASCII case. The file may really use another
     /// codec: see `detect()`.
     pub fn of(path: &Path) -> Option<Self> {
-        const EXTENSIONS: [(&str, Compression); 11] = [
+        const EXTENSIONS: [(&str, Compression); 12] = [
             ("gz", Compression::Gzip),
             ("gzip", Compression::Gzip),
             ("zst", Compression::Zstd),
@@ -78,6 +79,7 @@ impl Compression {
             ("snappy", Compression::Snappy),
             ("sz", Compression::Snappy),
             ("z", Compression::Lzw),
+            ("xz", Compression::Xz),
         ];
         let extension = path.extension()?;
         let (_, kind) = EXTENSIONS.iter().find(|(name, _)| extension.eq_ignore_ascii_case(OsStr::new(name)))?;
@@ -94,6 +96,7 @@ impl Compression {
             Self::Deflate => "deflate",
             Self::Snappy => "snappy",
             Self::Lzw => "Z",
+            Self::Xz => "xz",
         }
     }
 
@@ -107,24 +110,14 @@ impl Compression {
             Self::Deflate => "deflate",
             Self::Snappy => "snappy",
             Self::Lzw => "compress",
-        }
-    }
-
-    /// The command that decompresses.
-    pub(crate) fn unpacker(self) -> &'static str {
-        match self {
-            Self::Gzip | Self::Lzw => "gzip -d",
-            Self::Zstd => "zstd -d",
-            Self::Bzip2 => "bzip2 -d",
-            Self::Lz4 => "lz4 -d",
-            Self::Deflate | Self::Snappy | Self::Lz4Blocks => "hadoop fs -text",
+            Self::Xz => "xz",
         }
     }
 
     /// Advice for a damaged file.
     fn remedy(self) -> String {
         match self {
-            Self::Gzip | Self::Zstd | Self::Bzip2 | Self::Lz4 => format!("check the file with '{self} -t'"),
+            Self::Gzip | Self::Zstd | Self::Bzip2 | Self::Lz4 | Self::Xz => format!("check the file with '{self} -t'"),
             Self::Lzw => "check the file with 'gzip -t'".into(),
             Self::Deflate | Self::Snappy | Self::Lz4Blocks => "write or copy the file again".into(),
         }
@@ -139,7 +132,7 @@ impl fmt::Display for Compression {
 
 /// A codec name that is not in [`Compression::ALL`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("unknown compression {0:?}; choose gzip, zstd, bzip2, lz4, deflate, snappy or compress")]
+#[error("unknown compression {0:?}; choose gzip, zstd, bzip2, lz4, deflate, snappy, compress or xz")]
 pub struct UnknownCompression(pub String);
 
 impl FromStr for Compression {
@@ -165,7 +158,7 @@ pub enum Error {
     Corrupt {
         name: Arc<str>,
         compression: Compression,
-        /// Compressed bytes consumed when the damage was detected. The damage is at or before this offset.
+        /// Compressed bytes consumed when the damage was detected. For zstd, the damage may lie up to 128 KiB later.
         offset: u64,
         /// The codec's message. It is a string because the codecs share no error type.
         cause: String,

@@ -8,13 +8,13 @@ use std::sync::Arc;
 use lz4_flex::frame::{BlockMode, FrameEncoder, FrameInfo};
 use proptest::prelude::*;
 
-use super::{Compression, Decoder, Encoder, Error, Foreign, detect};
+use super::{Compression, Decoder, Encoder, Error, detect};
 
 /// Codecs whose files have a checksum, and a magic number or a header.
-const CHECKED: [Compression; 5] =
-    [Compression::Gzip, Compression::Zstd, Compression::Bzip2, Compression::Lz4, Compression::Deflate];
+const CHECKED: [Compression; 6] =
+    [Compression::Gzip, Compression::Zstd, Compression::Bzip2, Compression::Lz4, Compression::Deflate, Compression::Xz];
 /// All codecs, with LZ4 in both of its forms.
-const ALL: [Compression; 8] = [
+const ALL: [Compression; 9] = [
     Compression::Gzip,
     Compression::Zstd,
     Compression::Bzip2,
@@ -23,6 +23,7 @@ const ALL: [Compression; 8] = [
     Compression::Snappy,
     Compression::Lz4Blocks,
     Compression::Lzw,
+    Compression::Xz,
 ];
 
 /// A zstd or lz4 skippable frame of five bytes.
@@ -48,6 +49,7 @@ fn encode(kind: Compression, content: &[u8]) -> Vec<u8> {
         Compression::Snappy => encode_blocks(content, |piece| snap::raw::Encoder::new().compress_vec(piece).unwrap()),
         Compression::Lz4Blocks => encode_blocks(content, lz4_flex::block::compress),
         Compression::Lzw => encode_lzw(content, 16),
+        Compression::Xz => liblzma::encode_all(content, 0).unwrap(),
     }
 }
 
@@ -167,6 +169,7 @@ fn codecs_are_found_by_extension_and_by_name() {
         ("part-00000.deflate", Some(Compression::Deflate)),
         ("a.snappy", Some(Compression::Snappy)),
         ("a.Z", Some(Compression::Lzw)),
+        ("a.xz", Some(Compression::Xz)),
         ("a.txt", None),
         ("a.gz.txt", None),
         ("gz", None),
@@ -183,7 +186,7 @@ fn codecs_are_found_by_extension_and_by_name() {
     let error = "gz".parse::<Compression>().unwrap_err();
     assert_eq!(
         error.to_string(),
-        r#"unknown compression "gz"; choose gzip, zstd, bzip2, lz4, deflate, snappy or compress"#
+        r#"unknown compression "gz"; choose gzip, zstd, bzip2, lz4, deflate, snappy, compress or xz"#
     );
 }
 
@@ -193,12 +196,12 @@ fn codecs_are_detected_by_magic_number_or_else_by_extension() {
     let detect = |name: &str, head: &[u8]| detect(Path::new(name), head);
     for kind in CHECKED.into_iter().chain([Compression::Lzw]) {
         for name in ["a", "a.txt", "a.gz", "a.snappy", "a.xz"] {
-            assert_eq!(detect(name, &head(kind, 500)), Ok(Some(kind)), "{name} {kind}");
+            assert_eq!(detect(name, &head(kind, 500)), Some(kind), "{name} {kind}");
         }
-        assert_eq!(detect("a", &encode(kind, b"")), Ok(Some(kind)), "nothing in {kind}");
+        assert_eq!(detect("a", &encode(kind, b"")), Some(kind), "nothing in {kind}");
     }
     for (kind, name) in [(Compression::Snappy, "a.snappy"), (Compression::Lz4Blocks, "a.lz4")] {
-        assert_eq!((detect(name, &head(kind, 500)), detect("a", &head(kind, 500))), (Ok(Some(kind)), Ok(None)));
+        assert_eq!((detect(name, &head(kind, 500)), detect("a", &head(kind, 500))), (Some(kind), None));
     }
     // Text is never detected as compressed, whatever its extension is.
     let texts: [&[u8]; 8] = [
@@ -213,33 +216,15 @@ fn codecs_are_detected_by_magic_number_or_else_by_extension() {
     ];
     for content in texts {
         for name in ["a", "a.gz", "a.zst", "a.deflate", "a.snappy", "a.lz4", "a.Z", "a.xz", "a.br"] {
-            assert_eq!(detect(name, content), Ok(None), "{name} {}", content.escape_ascii());
+            assert_eq!(detect(name, content), None, "{name} {}", content.escape_ascii());
         }
     }
     // For a damaged or empty file, the extension picks the codec, whose decoder then reports the damage.
-    assert_eq!(detect("a.gz", &[0; 100]), Ok(Some(Compression::Gzip)));
-    assert_eq!(detect("a.gz", b""), Ok(Some(Compression::Gzip)));
-}
-
-#[test]
-fn unsupported_formats_are_named() {
-    let tar = [&[b'a'][..], &[0; 256], b"ustar\0"].concat();
-    let table: [(&str, &[u8], &str); 8] = [
-        ("old.log", b"\xfd7zXZ\0\0\x04", "xz -d"),
-        ("a.lzo", b"\x89LZO\0\r\n\x1a\n\x10", "lzop -d"),
-        ("book", b"PK\x03\x04\x14\0", "unzip"),
-        ("a.txt", &tar, "tar -xf"),
-        ("a.br", b"\x0b\x02\x80", "brotli -d"),
-        ("part-0", b"PAR1\x15\x04", "parquet-tools cat"),
-        ("a.xlsx", b"PK\x03\x04\x14\0", "soffice --headless --convert-to csv"),
-        ("a.xls", b"\xd0\xcf\x11\xe0\xa1", "soffice --headless --convert-to csv"),
-    ];
-    for (name, head, unpacker) in table {
-        let found = detect(Path::new(name), head).map_err(|Foreign { unpacker, .. }| unpacker);
-        assert_eq!(found, Err(unpacker), "{name}");
-    }
-    // Some programs write plain-text tables with this extension.
-    assert_eq!(detect(Path::new("a.xls"), b"id\tname\n"), Ok(None));
+    assert_eq!(detect("a.gz", &[0; 100]), Some(Compression::Gzip));
+    assert_eq!(detect("a.gz", b""), Some(Compression::Gzip));
+    // These formats have the extension of a codec, but are not its data.
+    assert_eq!(detect("a.parquet.gzip", b"PAR1\x15\x04"), None);
+    assert_eq!(detect("a.snappy", b"\xff\x06\0\0sNaPpY"), None);
 }
 
 #[test]
@@ -345,8 +330,8 @@ fn every_truncation_is_an_error() {
 
 #[test]
 fn flipped_bytes_never_give_wrong_content() {
-    // Skip zlib: its Adler-32 checksum misses some changes to short content.
-    for kind in CHECKED.into_iter().filter(|kind| *kind != Compression::Deflate) {
+    // Not zlib: its Adler-32 checksum misses some changes to short content.
+    for kind in [Compression::Gzip, Compression::Zstd, Compression::Bzip2, Compression::Lz4] {
         let content = text(60);
         let sound = encode(kind, &content);
         for at in 0..sound.len() {
@@ -364,7 +349,13 @@ fn flipped_bytes_never_give_wrong_content() {
 #[test]
 fn checksums_are_verified() {
     // These flips leave the structure valid, so that only the checksums can detect them.
-    let flips = [(Compression::Gzip, 8), (Compression::Zstd, 4), (Compression::Lz4, 4), (Compression::Bzip2, 4)];
+    let flips = [
+        (Compression::Gzip, 8),
+        (Compression::Gzip, 4),
+        (Compression::Zstd, 4),
+        (Compression::Lz4, 4),
+        (Compression::Bzip2, 4),
+    ];
     for (kind, from_end) in flips {
         let mut file = encode(kind, &text(500));
         let at = file.len() - from_end;
@@ -400,7 +391,7 @@ fn skippable_frames_are_skipped() {
 
 #[test]
 fn trailing_garbage_is_an_error_but_gzip_padding_is_allowed() {
-    for kind in CHECKED {
+    for kind in CHECKED.into_iter().filter(|kind| *kind != Compression::Xz) {
         let frame = encode(kind, b"content");
         for garbage in [&b"?"[..], b"\0\0\0x", b"garbage that is long enough"] {
             let error = decode(kind, &[&frame, garbage].concat()).unwrap_err();
@@ -411,6 +402,64 @@ fn trailing_garbage_is_an_error_but_gzip_padding_is_allowed() {
         let zeros = decode(kind, &[0; 700]).unwrap_err();
         assert!(matches!(zeros, Error::Corrupt { .. }), "{kind}: {zeros}");
     }
+}
+
+#[test]
+fn xz_streams_may_be_padded_but_not_damaged() {
+    let stream = encode(Compression::Xz, b"content");
+    let padded = [&stream[..], &[0; 8], &stream, &[0; 4]].concat();
+    assert_eq!(decode(Compression::Xz, &padded).unwrap(), b"contentcontent");
+
+    let mut flipped = stream.clone();
+    flipped[stream.len() / 2] ^= 1;
+    for file in [flipped, [&stream[..], b"garbage that is long enough"].concat()] {
+        let error = decode(Compression::Xz, &file).unwrap_err();
+        assert!(matches!(error, Error::Corrupt { .. }), "{error}");
+    }
+}
+
+#[test]
+fn all_fields_of_a_gzip_header_are_skipped() {
+    const HAS_HEADER_CRC: u8 = 2;
+    let header = flate2::GzBuilder::new().extra(*b"BC\x02\0\0\0").filename("name").comment("");
+    let mut encoder = header.write(Vec::new(), flate2::Compression::default());
+    encoder.write_all(b"content").unwrap();
+    let mut file = encoder.finish().unwrap();
+
+    let header_len = 10 + 2 + 6 + 5 + 1;
+    file[3] |= HAS_HEADER_CRC;
+    let mut crc = flate2::Crc::new();
+    crc.update(&file[..header_len]);
+    file.splice(header_len..header_len, (crc.sum() as u16).to_le_bytes());
+    assert_eq!(decode(Compression::Gzip, &file).unwrap(), b"content");
+
+    for cut in 0..file.len() {
+        let error = decode(Compression::Gzip, &file[..cut]).unwrap_err();
+        assert!(matches!(error, Error::Truncated { .. }), "{cut}: {error}");
+    }
+    file[header_len - 3] ^= 1;
+    let error = decode(Compression::Gzip, &file).unwrap_err();
+    assert!(matches!(error, Error::Corrupt { .. }), "{error}");
+}
+
+#[test]
+fn a_gzip_match_cannot_reach_into_the_member_before() {
+    let first = encode(Compression::Gzip, b"a");
+    // The second member has one final block with fixed codes: a match of three bytes at distance 1, then the
+    // end-of-block code.
+    let file = [&first[..], &first[..10], &[0x03, 0x02, 0x00], &[0; 8]].concat();
+    let error = decode(Compression::Gzip, &file).unwrap_err();
+    assert!(error.to_string().contains("too far back"), "{error}");
+}
+
+#[test]
+fn damage_in_a_later_gzip_member_has_its_offset() {
+    let first = encode(Compression::Gzip, &text(500_000));
+    // A block of type 3, which the format does not define.
+    let file = [&first[..], &first[..10], &[0x07], &first[11..]].concat();
+    let error = decode(Compression::Gzip, &file).unwrap_err();
+    let Error::Corrupt { offset, .. } = error else { panic!("{error}") };
+    assert_eq!(offset, first.len() as u64 + 11);
 }
 
 #[test]
@@ -437,12 +486,12 @@ fn errors_name_the_file_the_offset_and_the_remedy() {
     let mut file = encode(Compression::Gzip, b"content");
     let crc = file.len() - 8;
     file[crc] ^= 1;
-    let len = file.len();
+    let crc_end = crc + 4;
     assert_eq!(
         decode(Compression::Gzip, &file).unwrap_err().to_string(),
         format!(
-            "logs/a: corrupt gzip data near byte {len} of the compressed file: the content \
-             does not match its checksum; check the file with 'gzip -t'"
+            "logs/a: corrupt gzip data near byte {crc_end} of the compressed file: incorrect data check; \
+             check the file with 'gzip -t'"
         )
     );
     assert_eq!(
@@ -494,7 +543,7 @@ fn outputs_are_deterministic_in_each_supported_codec() {
             let content = text(5000);
             assert_eq!(output(kind, &content), output(kind, &content));
             assert_eq!(decode(kind, &output(kind, &content)).unwrap(), content);
-            assert_eq!(detect(Path::new("renamed"), &output(kind, b"short")), Ok(Some(kind)));
+            assert_eq!(detect(Path::new("renamed"), &output(kind, b"short")), Some(kind));
         } else {
             let error = Encoder::new(kind, Vec::new()).err().unwrap();
             assert_eq!(error.kind(), io::ErrorKind::Unsupported);

@@ -35,15 +35,11 @@ pub enum Error {
         /// The system's error.
         source: io::Error,
     },
-    /// An input in a known but unsupported format.
-    #[error("{name} is {format}, which is not supported; unpack it first with '{unpacker}'")]
-    Foreign {
+    /// An input is binary data, such as an archive or an image, but the job reads text.
+    #[error("{name} is binary data, not text; unpack or convert it, {}; {}", Advice::ReadMediaWhole, Advice::NameUtf16)]
+    Binary {
         /// The input's name.
         name: String,
-        /// The format.
-        format: &'static str,
-        /// The command that unpacks it.
-        unpacker: &'static str,
     },
     /// Reading an input failed.
     #[error("cannot read {name} near byte {offset}: {source}")]
@@ -203,7 +199,7 @@ impl Error {
     /// The file or folder that the error is about, if there is one.
     pub fn place(&self) -> Option<Place> {
         let (path, offset) = match self {
-            Self::Open { name, .. } | Self::Foreign { name, .. } | Self::Ragged { name, .. } => (name.clone(), None),
+            Self::Open { name, .. } | Self::Binary { name } | Self::Ragged { name, .. } => (name.clone(), None),
             Self::Read { name, offset, .. } | Self::Shrank { name, offset } | Self::BadRecord { name, offset, .. } => {
                 (name.clone(), Some(*offset))
             }

@@ -1,6 +1,6 @@
 //! Reads JSON that does not have one value per line: a single array, values that span several lines, or values without
 //! line ends between them. [`Relined`] turns such text into JSON Lines. It only tracks strings and brackets; mappers
-//! parse the values.
+//! parse the values. A parser here would fail the whole file at one bad element, or at a `NaN`.
 
 use std::io::{self, BufRead, BufReader, Read};
 
@@ -13,16 +13,17 @@ const FIRST_LINE: u64 = 16 << 20;
 /// Whether a file that begins with `head` may have to be read by [`Relined`].
 pub(crate) fn needs_lines(name: &str, head: &[u8]) -> bool {
     let text = head.strip_prefix(super::BYTE_ORDER_MARK).unwrap_or(head).trim_ascii_start();
-    let line = text.split(|byte| *byte == b'\n').next().unwrap_or_default();
-
-    // `head` may end in the middle of a number. If it ends after a sign, a point or an `e`, serde_json reports invalid
-    // instead of incomplete input, so trim these characters.
-    let cut_number = text.iter().rev().take_while(|byte| b"+-.eE".contains(byte)).count();
-    let whole = text.len() - cut_number;
-    let mut values = serde_json::Deserializer::from_slice(&text[..whole]).into_iter::<IgnoredAny>();
     if !matches!(text.first(), Some(b'[' | b'{')) {
         return false;
     }
+    let line = text.split(|byte| *byte == b'\n').next().unwrap_or_default();
+
+    // `head` may end in the middle of a number. If it ends after a sign, a point, an `e` or a part of `NaN`, serde_json
+    // reports invalid instead of incomplete input, so trim these characters.
+    let is_number_part = |byte: &&u8| b"+-.".contains(byte) || byte.is_ascii_alphabetic();
+    let cut_number = text.iter().rev().take_while(is_number_part).count();
+    let standard = without_non_finite(&text[..text.len() - cut_number]);
+    let mut values = serde_json::Deserializer::from_slice(&standard).into_iter::<IgnoredAny>();
 
     let is_array = text[0] == b'[';
     match values.next() {
@@ -43,6 +44,17 @@ pub(crate) fn needs_lines(name: &str, head: &[u8]) -> bool {
             is_only_array && is_table(name, text)
         }
     }
+}
+
+/// Replaces `NaN` and `Infinity`, which Python writes and serde_json refuses, by as many digits.
+fn without_non_finite(text: &[u8]) -> Vec<u8> {
+    let mut standard = text.to_vec();
+    for word in ["NaN", "Infinity"] {
+        for start in memchr::memmem::find_iter(text, word) {
+            standard[start..start + word.len()].fill(b'1');
+        }
+    }
+    standard
 }
 
 /// Whether anything but white space follows `first_line` in `text`.
@@ -109,7 +121,7 @@ impl<R: Read> Relined<R> {
         let is_lines = if is_one_line {
             first.starts_with(b"[") && !is_table(name, first)
         } else {
-            serde_json::from_slice::<IgnoredAny>(line).is_ok()
+            serde_json::from_slice::<IgnoredAny>(&without_non_finite(line)).is_ok()
         };
 
         let is_array = !is_lines && first.starts_with(b"[");
@@ -228,8 +240,26 @@ mod tests {
 
     #[test]
     fn the_head_of_an_array_may_end_anywhere() {
-        let text = b"[\n{\"a\\u00e9\": [-1.5e+3, true, null]}\n]";
+        let text = b"[\n{\"a\\u00e9\": [-1.5e+3, true, null, NaN, -Infinity]}\n]";
         assert!((1..text.len()).all(|len| needs_lines("a", &text[..len])));
+    }
+
+    #[test]
+    fn non_finite_numbers_and_bad_elements_are_left_to_the_mapper() {
+        let long_line = format!("[NaN{}]", ",1".repeat(crate::codec::HEAD));
+        let long_lines = format!("{long_line}\n{long_line}\n");
+        for (text, lines) in [
+            (r#"[{"a":NaN},{"a":-Infinity}]"#, [r#"{"a":NaN}"#, r#"{"a":-Infinity}"#]),
+            ("{\n\"a\": NaN}\n{\"a\": 1}", [r#"{ "a": NaN}"#, r#"{"a": 1}"#]),
+            (long_lines.as_str(), [long_line.as_str(); 2]),
+        ] {
+            assert!(needs_lines("a.json", &text.as_bytes()[..text.len().min(crate::codec::HEAD)]), "{text}");
+            let relined = io::read_to_string(Relined::new("a.json", text.as_bytes()).unwrap()).unwrap();
+            assert_eq!(Vec::from_iter(relined.trim().lines()), lines);
+        }
+
+        let relined = Relined::new("a.json", &b"[1,{oops},3]"[..]).unwrap();
+        assert_eq!(io::read_to_string(relined).unwrap(), " 1\n{oops}\n3\n");
     }
 
     proptest! {

@@ -1,8 +1,7 @@
 //! Turns inputs into chunks of UTF-8 text or raw bytes, for local jobs and for the tasks of a cluster.
 //!
 //! The first bytes of an input decide whether it is decompressed, converted from UTF-16, or read unchanged. The file
-//! extension decides only for formats without a magic number. If the format is recognised but not supported, the error
-//! names the format.
+//! extension decides only for formats without a magic number. Binary data is refused where text is expected.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
@@ -15,7 +14,7 @@ use super::load::stream::Cutter;
 use super::load::{Content, Loaded, Visit};
 use crate::codec::charset::{Encoding, Recoded, has_wide_characters};
 use crate::codec::window::Windows;
-use crate::codec::{Compression, Decoder, Foreign, HEAD, PARQUET, XZ, detect, may_have_magic_number, media, xz};
+use crate::codec::{Compression, Decoder, HEAD, detect, has_parquet_magic, is_binary, needs_longer_head};
 use crate::error::Advice;
 use crate::error::Error;
 use crate::format::chunk::{Chunk, Format};
@@ -132,19 +131,19 @@ impl ReadOptions {
 
     /// Whether the file extension names a codec. Such an input is examined before it is split, even if it is small.
     pub(crate) fn has_codec_extension(name: &str) -> bool {
-        Compression::of(Path::new(name)).is_some() || name.ends_with(".xz")
+        Compression::of(Path::new(name)).is_some()
     }
 
     /// Whether an input that begins with `head` must be read from its start, because it is compressed, is XML, or must
     /// be converted to UTF-8 or to JSON Lines. Other inputs can be read from any offset.
     ///
     /// # Errors
-    /// Fails for known but unsupported formats, and for UTF-16 without a byte order mark.
+    /// Fails for binary data where text is expected, and for UTF-16 without a byte order mark.
     pub(crate) fn is_stream(&self, name: &str, head: &[u8]) -> Result<bool, Error> {
         if self.is_parquet(name, head) {
             return Ok(false);
         }
-        let is_compressed = self.codec(name, head)?.is_some();
+        let is_compressed = self.codec(name, head).is_some();
         if is_compressed || self.format.is_sequential() {
             return Ok(true);
         }
@@ -157,43 +156,53 @@ impl ReadOptions {
         self.format == Format::Json && json::needs_lines(name, &head[..head.len().min(HEAD)])
     }
 
-    /// Whether inputs in unsupported formats are read unchanged instead of rejected.
+    /// Whether binary data is read unchanged instead of refused.
     fn accepts_any_format(&self) -> bool {
         self.binary || self.format == Format::Whole
     }
 
-    fn codec(&self, name: &str, head: &[u8]) -> Result<Option<Packing>, Error> {
+    fn codec(&self, name: &str, head: &[u8]) -> Option<Compression> {
         if self.is_raw {
-            return Ok(None);
+            return None;
         }
         if self.binary && !Self::has_codec_extension(name) {
-            return Ok(None);
+            return None;
         }
-
-        match detect(Path::new(name), head) {
-            Ok(kind) => Ok(kind.map(Packing::Codec)),
-            // Stay compatible with earlier releases, which passed such files to user code as raw bytes.
-            Err(_) if self.accepts_any_format() => Ok(None),
-            Err(XZ) => Ok(Some(Packing::Xz)),
-            Err(foreign) => Err(unsupported_format(name, foreign)),
-        }
+        detect(Path::new(name), head)
     }
 
-    /// The encoding to convert from; `None` for UTF-8 and raw bytes.
+    /// The encoding to convert from; `None` for UTF-8 and raw bytes. `head` is decompressed.
     fn encoding(&self, name: &str, head: &[u8]) -> Result<Option<Encoding>, Error> {
         if self.binary && self.encoding.is_none() {
             return Ok(None);
         }
 
         let encoding = Encoding::from_byte_order_mark(head).or(self.encoding);
+        if !self.accepts_any_format() {
+            self.check_text(name, head, encoding)?;
+        }
+        Ok(encoding.filter(|encoding| !encoding.is_utf8()))
+    }
+
+    /// Refuses an input whose decompressed `head` is not that of text in `encoding`.
+    fn check_text(&self, name: &str, head: &[u8], encoding: Option<Encoding>) -> Result<(), Error> {
+        if has_parquet_magic(head) {
+            let rule = "is read only from a file or a bucket, without further compression";
+            return Err(Error::Usage(format!("{name} is a Parquet file, which {rule}, {}", Advice::NameNoFormat)));
+        }
+
         // Records of one character that end in NUL look like UTF-16.
-        let may_have_nuls = self.accepts_any_format() || self.format == Format::Nul;
-        if encoding.is_none() && !may_have_nuls && has_wide_characters(head) {
+        if encoding.is_none() && self.format != Format::Nul && has_wide_characters(head) {
             let message = format!("it has NUL bytes between its characters; {}", Advice::NameUtf16);
             let source = io::Error::new(io::ErrorKind::InvalidData, message);
             return Err(Error::Read { name: name.into(), offset: 0, source });
         }
-        Ok(encoding.filter(|encoding| !encoding.is_utf8()))
+
+        let is_compressed_twice = detect(Path::new(""), head).is_some();
+        if is_compressed_twice || is_binary(head, encoding) {
+            return Err(Error::Binary { name: name.into() });
+        }
+        Ok(())
     }
 
     /// Whether the inputs are CSV with headers, which must be compared with that of the first input.
@@ -245,19 +254,10 @@ impl ReadOptions {
         let failed = |source| Error::Read { name: name.into(), offset: 0, source };
         let mut head = first_bytes(&mut raw).map_err(failed)?;
         let rejoin = |head, rest| Box::new(io::Cursor::new(head).chain(Blocking(rest)));
-        if let Some(packing) = self.codec(name, &head)? {
-            let packed = rejoin(head, raw);
-            let windows = self.windows.clone();
-            raw = match packing {
-                Packing::Xz => Box::new(xz::Decoder::new(packed, windows).map_err(failed)?),
-                Packing::Codec(kind) => {
-                    let decoder = Decoder::with_window_budget(kind, packed, name.into(), windows);
-                    Box::new(decoder.map_err(failed)?)
-                }
-            };
-
+        if let Some(kind) = self.codec(name, &head) {
+            let decoder = Decoder::with_window_budget(kind, rejoin(head, raw), name.into(), self.windows.clone());
+            raw = Box::new(decoder.map_err(failed)?);
             head = first_bytes(&mut raw).map_err(failed)?;
-            self.check_unpacked(packing, name, &head)?;
         }
 
         if let Some(encoding) = self.encoding(name, &head)? {
@@ -319,25 +319,6 @@ impl ReadOptions {
         chunk.is_for_rows = self.rows.writes;
         chunk.below_table = self.below_table(name);
         chunk
-    }
-
-    /// Rejects compressed archives, and data that was compressed twice.
-    fn check_unpacked(&self, packing: Packing, name: &str, head: &[u8]) -> Result<(), Error> {
-        if self.accepts_any_format() {
-            return Ok(());
-        }
-
-        match detect(Path::new(""), head) {
-            Ok(None) => Ok(()),
-            Ok(Some(_)) | Err(XZ) => {
-                let unpacker = match packing {
-                    Packing::Codec(kind) => kind.unpacker(),
-                    Packing::Xz => XZ.unpacker,
-                };
-                Err(unsupported_format(name, Foreign { format: "data that was compressed twice", unpacker }))
-            }
-            Err(foreign) => Err(unsupported_format(name, foreign)),
-        }
     }
 
     /// Reads a whole input on the calling thread. Returns its size in bytes, after decompression and conversion.
@@ -423,12 +404,6 @@ impl ReadOptions {
         }
 
         let name = chunk.input_name();
-        // A user who names an encoding says that the input is text.
-        if let Some(format) = media(chunk.bytes())
-            && self.encoding.is_none()
-        {
-            return Err(Error::Usage(format!("{name} is {format}, not text; {}", Advice::ReadMediaWhole)));
-        }
 
         // A chunk has whole lines, so one without any LF is the whole input.
         let only_lf_ends_lines = self.format.is_lines() && !self.is_for_code;
@@ -524,14 +499,6 @@ fn check_quotes(chunk: &Chunk<'_>) -> Result<(), Error> {
     Err(Error::Read { name, offset, source: io::Error::new(io::ErrorKind::InvalidData, message) })
 }
 
-/// How an input is compressed. xz is listed separately, because adding a variant to the public enum [`Compression`]
-/// would be a breaking change.
-#[derive(Clone, Copy)]
-enum Packing {
-    Codec(Compression),
-    Xz,
-}
-
 /// Whether an error means that the input's data is corrupt, as opposed to an I/O failure.
 pub(super) fn is_damage(e: &io::Error) -> bool {
     let cause = e.get_ref().and_then(|e| e.downcast_ref());
@@ -539,24 +506,15 @@ pub(super) fn is_damage(e: &io::Error) -> bool {
     !is_read_failure && matches!(e.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof)
 }
 
-fn unsupported_format(name: &str, foreign: Foreign) -> Error {
-    if foreign == PARQUET {
-        let rule = "is read only from a file or a bucket, without further compression";
-        return Error::Usage(format!("{name} is a Parquet file, which {rule}, {}", Advice::NameNoFormat));
-    }
-    Error::Foreign { name: name.into(), format: foreign.format, unpacker: foreign.unpacker }
-}
-
-/// The first [`HEAD`] bytes of a stream. Fewer if it is shorter, or if a pipe stalls after enough bytes to rule out a
-/// magic number.
+/// The first [`HEAD`] bytes of a stream. Fewer if it is shorter, or if a pipe stalls after bytes that are plainly text.
 fn first_bytes(stream: &mut Stream<'_>) -> io::Result<Vec<u8>> {
     let mut head = Vec::new();
     while head.len() < HEAD {
         let missing = (HEAD - head.len()) as u64;
         match stream.by_ref().take(missing).read_to_end(&mut head) {
             Ok(_) => break,
-            // The pipe has no data yet, but more bytes could complete a magic number: wait for them.
-            Err(e) if e.kind() == io::ErrorKind::WouldBlock && may_have_magic_number(&head) => {}
+            // The pipe has no data yet, but more bytes could show another format: wait for them.
+            Err(e) if e.kind() == io::ErrorKind::WouldBlock && needs_longer_head(&head) => {}
             Err(e) if e.kind() == io::ErrorKind::WouldBlock => break,
             Err(e) => return Err(e),
         }

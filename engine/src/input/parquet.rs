@@ -3,13 +3,12 @@
 
 use std::io;
 use std::ops::Range;
-use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use super::decode::{Named, ReadOptions, is_damage};
 use super::load::{Content, Loaded, Visit};
 use super::sample::{Extent, Records};
-use crate::codec::{PARQUET, detect};
+use crate::codec::has_parquet_magic;
 use crate::error::Error;
 use crate::format::Format;
 use crate::format::warnings::InputWarning;
@@ -99,7 +98,7 @@ impl ReadOptions {
         if is_truncated {
             return true;
         }
-        head.starts_with(b"PAR1") && detect(Path::new(""), head) == Err(PARQUET)
+        has_parquet_magic(head)
     }
 
     /// Whether the partition values in an input's folder names fail the filter. The input's footer must still be read,

@@ -144,17 +144,20 @@ fn remote_inputs_give_the_output_of_files() {
 }
 
 #[test]
-fn unsupported_formats_are_rejected() {
+fn binary_data_is_refused_where_text_is_expected() {
     let run = |name: &str, bytes: &[u8], format| {
         let world = World::named([(name, bytes.to_vec())]);
         world.run(Listing::<Places>::new(Keys::Within), Shape { format, ..Shape::parts(1) }, Run::PLAIN)
     };
-    let xz = b"\xfd7zXZ\0\0\x04 and so on";
-    let refused = run("a.txt", b"LZIP\x01 and so on", Format::Lines).unwrap_err();
-    assert!(matches!(refused, Error::Foreign { unpacker: "lzip -d", .. }), "{refused}");
-    let twice = compressed(Compression::Gzip, &compressed(Compression::Gzip, b"a:1\n"));
-    assert!(matches!(run("a.gz", &twice, Format::Lines), Err(Error::Foreign { .. })));
+    let zip = b"PK\x03\x04\x14\0\0\0and more";
+    let packed = |content: &[u8]| compressed(Compression::Gzip, content);
+    for (name, bytes) in [("a.txt", zip.to_vec()), ("a.gz", packed(zip)), ("a.gz", packed(&packed(b"a:1\n")))] {
+        for format in [Format::Lines, Format::Nul] {
+            let refused = run(name, &bytes, format).unwrap_err();
+            assert!(matches!(refused, Error::Binary { .. }), "{refused}");
+        }
+    }
     // Records of a fixed length and whole files are data, whatever they begin with.
-    assert_eq!(run("a", &xz[..16], Format::Fixed(8)).unwrap().manifest.records, 2);
-    assert_eq!(run("a", xz, Format::Whole).unwrap().manifest.records, 1);
+    assert_eq!(run("a", zip, Format::Fixed(8)).unwrap().manifest.records, 2);
+    assert_eq!(run("a", zip, Format::Whole).unwrap().manifest.records, 1);
 }

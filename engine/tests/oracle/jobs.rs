@@ -13,7 +13,9 @@ use crate::world::{Outcome, Run, SMALL_MEMORY, Shape, World, any_run, cases};
 /// Random bytes with many separators and recurring keys.
 fn text() -> impl Strategy<Value = Vec<u8>> {
     let byte = prop_oneof![
-        4 => Just(b'\n'), 2 => Just(b'\r'), 2 => Just(0), 4 => Just(b':'), 6 => b'a'..b'd', 1 => any::<u8>(),
+        4 => Just(b'\n'), 2 => Just(b'\r'), 2 => Just(0), 4 => Just(b':'), 6 => b'a'..b'd',
+        // Other control characters would make the input binary data.
+        1 => prop_oneof![0x1a..0x7f_u8, 0x80..=0xff_u8],
     ];
     let word = prop::collection::vec(b'x'..=b'z', 14..19);
     let piece = prop_oneof![8 => byte.prop_map(|b| vec![b]), 1 => word];

@@ -274,6 +274,7 @@ pub fn compressed(kind: Compression, content: &[u8]) -> Vec<u8> {
             writer.finish().unwrap()
         }
         Compression::Zstd => zstd::encode_all(content, 1).unwrap(),
+        Compression::Xz => liblzma::encode_all(content, 0).unwrap(),
         Compression::Bzip2 => {
             let mut writer = bzip2::write::BzEncoder::new(Vec::new(), bzip2::Compression::fast());
             writer.write_all(content).unwrap();

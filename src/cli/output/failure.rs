@@ -255,9 +255,9 @@ fn engine_code(error: &Error) -> u8 {
         ) => 2,
         Error::Input(input::Error::Remote { source, .. }) if source.kind() == io::ErrorKind::InvalidInput => 2,
         Error::Open { .. } | Error::Read { .. } | Error::Shrank { .. } | Error::Ragged { .. } => 3,
-        // An unsupported format is detected before the job starts for files (exit code 1), but only while the job runs
+        // Binary data is detected before the job starts for files (exit code 1), but only while the job runs
         // for standard input, so there it counts as a job failure.
-        Error::Foreign { name, .. } if name == input::STDIN_NAME => 3,
+        Error::Binary { name } if name == input::STDIN_NAME => 3,
         Error::BadRecord { .. } | Error::Panic { .. } | Error::Code(_) | Error::Segment(_) => 3,
         Error::Counters { .. } | Error::Unfit { .. } | Error::Accident(_) => 3,
         _ => 1,

@@ -42,7 +42,7 @@ fn texts() -> Vec<Case> {
         ("wordcount --input-format xml:a", gzip(b"<w><x:a>b</x:a></w>"), None, "use the format xml:x:a"),
         ("sort --input-format xml:a", b"<w><a>1</a><a>2".to_vec(), None, "it is truncated"),
         case("sort --input-format xml:a", "<!-- <a/> --><a>1</a>", "<a>1</a>\n", ""),
-        ("wordcount", b"PK\x03\x04".to_vec(), None, "a zip archive"),
+        ("wordcount", b"PK\x03\x04\x14\0\0\0".to_vec(), None, "is binary data"),
     ]
 }
 

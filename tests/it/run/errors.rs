@@ -388,7 +388,7 @@ fn damaged_and_foreign_bytes_from_a_pipe_are_not_taken_for_text() {
         (&b"BZh91AY&SYxxxx"[..], 3, "bzip2 data"),
         (b"\x04\x22\x4d\x18xxxx", 3, "lz4 data"),
         (b"\xfd7zXZ\0xxxx", 3, "xz data"),
-        (b"PK\x03\x04xxxx", 3, "standard input is a zip archive, which is not supported; unpack it first with 'unzip'"),
+        (b"PK\x03\x04\x14\0\0\0", 3, "standard input is binary data, not text; unpack or convert it"),
     ] {
         fails(&f, &f.fed("run wordcount - -o out", bytes), code, told);
         assert_eq!(f.fed("run distinct - --input-format fixed:1 -q -o raw --overwrite", bytes).code, Some(0));

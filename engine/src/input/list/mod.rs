@@ -108,11 +108,10 @@ impl Input {
 
     pub(super) fn sized(path: PathBuf, len: u64, source: Source) -> Self {
         let mut input = Self::new(path, len, source);
-        if input.compression.is_some() || len >= LARGE {
-            // Ignore the error here: it is returned when the input is read.
-            if let Ok(head) = input.head() {
-                input.compression = detect(&input.path, &head).unwrap_or_default();
-            }
+        let is_examined = input.compression.is_some() || len >= LARGE;
+        // Ignore an error here: it is returned when the input is read.
+        if is_examined && let Ok(head) = input.head() {
+            input.compression = detect(&input.path, &head);
         }
         input
     }

@@ -104,7 +104,7 @@ fn xz_is_read_and_cut_files_are_refused() {
     f.file("in", [XZ, XZ].concat());
     assert_eq!(f.out("run wordcount in"), "rye\t4\n");
     let zstd = zstd::encode_all(&b"rye"[..], 1).unwrap();
-    for (name, whole) in [("in.xz", XZ), ("in.zst", &zstd), ("in.bz2", b"BZh91AY&SY\0"), ("in.zip", b"PK\x03\x04\0")] {
+    for (name, whole) in [("in.xz", XZ), ("in.zst", &zstd), ("in.bz2", b"BZh91AY&SY\0")] {
         for len in [0, 1, 3, whole.len() / 2, whole.len() - 1] {
             f.file(name, &whole[..len]);
             f.run(&format!("run wordcount {name}")).refused(name);
@@ -128,18 +128,13 @@ fn long_windows_of_zstd_count_as_memory() {
 }
 
 #[test]
-fn binary_formats_are_named() {
+fn binary_data_and_lone_crs_are_refused() {
     let f = Folder::new();
-    for (head, name) in [
-        (&b"SQLite format 3\0"[..], "SQLite"),
-        (b"ARROW1\0\0", "Arrow"),
-        (b"ORC\x11\0\0", "ORC"),
-        (b"\x93NUMPY\x01", "NumPy"),
-    ] {
-        f.fed("run wordcount", head).refused(name);
+    for head in [&b"SQLite format 3\0\x10\0"[..], b"ORC\x11\0\0", b"%PDF-1.7\n"] {
+        f.fed("run wordcount", head).refused("is binary data");
+        f.fed("run sort --encoding latin-1", head).refused("is binary data");
     }
     assert_eq!(f.fed("run wordcount", "ORC\n").silent(), "ORC\t1\n");
-    f.fed("run wordcount", "%PDF-1.7\n").refused("is a PDF document");
     f.fed("run sort", "b\ra\r").refused("CR alone");
     assert_eq!(f.fed(r"run sort --input-format delimiter:\r", "b\ra\r").silent(), "a\nb\n");
 }

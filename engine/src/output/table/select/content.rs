@@ -32,9 +32,8 @@ pub(super) fn lasting(stamp: &str) -> &str {
 
 /// The name without its last extension, if that stands for a codec.
 pub(super) fn unpacked_name(name: &str) -> Option<&str> {
-    let (stem, extension) = name.rsplit_once('.')?;
-    let is_packed = extension.eq_ignore_ascii_case("xz") || Compression::of(Path::new(name)).is_some();
-    is_packed.then_some(stem)
+    let (stem, _) = name.rsplit_once('.')?;
+    Compression::of(Path::new(name)).is_some().then_some(stem)
 }
 
 impl Known {

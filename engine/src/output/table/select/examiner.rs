@@ -7,8 +7,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::content::Content;
-use crate::codec::window::Windows;
-use crate::codec::{Decoder, HEAD, XZ, detect, xz};
+use crate::codec::{Decoder, HEAD, detect};
 use crate::mem::digest::{Digest, Digester};
 
 /// Bytes that one [`Examiner::step`] decompresses at most.
@@ -138,9 +137,8 @@ fn decoder(name: &str, queue: &Queue) -> Option<Box<dyn Read + Send>> {
     let head: Vec<u8> = queue.with(|queue| queue.iter().take(HEAD).copied().collect());
     let stored = Box::new(queue.clone());
     match detect(Path::new(name), &head) {
-        Ok(Some(codec)) => Some(Box::new(Decoder::new(codec, stored, name.into()).ok()?)),
-        Err(XZ) => Some(Box::new(xz::Decoder::new(stored, Windows::default()).ok()?)),
-        _ => Some(stored),
+        Some(codec) => Some(Box::new(Decoder::new(codec, stored, name.into()).ok()?)),
+        None => Some(stored),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::io::{self, Read, Seek as _, SeekFrom};
 
-use gristmill_engine::codec::{Decoder, HEAD, detect};
+use gristmill_engine::codec::{Decoder, HEAD, detect, is_binary};
 
 use super::Shell;
 use crate::cli::commands::hadoop::files::{Item, fault};
@@ -26,15 +26,18 @@ pub(super) fn text(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failur
         let failed = |e: io::Error| format!("`{}': {e}", item.place.shown);
         file.by_ref().take(HEAD as u64).read_to_end(&mut head).map_err(failed)?;
         let found = detect(&item.place.path, &head);
+        if found.is_none() && is_binary(&head, None) {
+            return Err(format!("`{}': binary data is not read; use -cat", item.place.shown));
+        }
+
         let whole: Box<dyn Read + Send> = Box::new(io::Cursor::new(head).chain(file));
         match found {
             _ if item.len() == 0 => Ok(whole),
-            Ok(None) => Ok(whole),
-            Ok(Some(kind)) => {
+            None => Ok(whole),
+            Some(kind) => {
                 let decoder = Decoder::new(kind, whole, item.place.shown.as_str().into()).map_err(failed)?;
                 Ok(Box::new(decoder))
             }
-            Err(foreign) => Err(format!("`{}': {} is not read", item.place.shown, foreign.format)),
         }
     })
 }
