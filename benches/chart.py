@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures the README's jobs in five tools, and draws its chart.
+"""Measures six jobs in five tools, and draws the chart of README.md in this folder.
 
     chart.py measure DATA [JOB...] [TOOL=PYTHON...]
     chart.py draw
