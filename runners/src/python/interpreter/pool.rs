@@ -78,10 +78,6 @@ impl Interpreter {
                     _ => return Err(failed(frame.unexpected())),
                 };
 
-                for note in &defined.notes {
-                    observer.note(note);
-                }
-
                 self.inbox.drain(..frame.whole.len());
                 return Ok(defined);
             }

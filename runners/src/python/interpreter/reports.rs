@@ -18,8 +18,6 @@ use crate::trial::Function;
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Defined {
-    /// Likely mistakes in the file.
-    pub(crate) notes: Vec<String>,
     /// The file's steps, not validated yet.
     pub(crate) graph: Option<Graph>,
     /// Whether the file takes Arrow batches.
