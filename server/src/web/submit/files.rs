@@ -68,10 +68,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn digests_are_parsed() {
-        assert_eq!(parse_digest(&"0f".repeat(32)), Some(vec![15; 32]));
+    fn a_list_with_a_wrong_digest_is_refused() {
+        let parse = |digest: &str| parse_app_files(&json!([{"path": "a", "digest": digest, "bytes": 1}]).to_string());
+        assert!(parse(&"0f".repeat(32)).is_ok_and(|files| files[0].digest[..] == [15; 32]));
         for wrong in ["", "0f", &"0g".repeat(32), &"\u{e9}".repeat(32)] {
-            assert_eq!(parse_digest(wrong), None, "{wrong}");
+            assert!(parse(wrong).is_err(), "{wrong}");
         }
     }
 }

@@ -382,7 +382,7 @@ fn write(key: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Option<()> {
             // Integers of more than 16 bytes are written in hexadecimal, which needs no arithmetic on large numbers.
             let text = match magnitude.len() {
                 ..=16 => magnitude.iter().fold(0u128, |n, byte| n << 8 | u128::from(*byte)).to_string(),
-                _ => format!("0x{}", hex::encode(&magnitude)),
+                _ => format!("0x{}", hex::encode(magnitude)),
             };
             out.extend_from_slice(text.as_bytes());
         }
