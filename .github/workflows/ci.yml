@@ -25,7 +25,5 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # --full runs the tests of the last release, from its commit.
-          fetch-depth: 0
           persist-credentials: false
       - run: .ci/run ${{ inputs.full && '--full' || '' }}
