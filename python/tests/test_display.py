@@ -8,6 +8,7 @@ import io
 import os
 import re
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from datetime import date
 from pathlib import Path
 from typing import Any
@@ -15,7 +16,7 @@ from typing import Any
 import gristmill as gm
 import pytest
 from conftest import choose
-from gristmill._client import display, places, record_table
+from gristmill._client import display, record_table, session
 
 pytestmark = pytest.mark.all_cases
 WORDCOUNT = Path(__file__).parents[2] / "examples/python/wordcount.py"
@@ -106,15 +107,15 @@ def columns_in(dataset: gm.Dataset[Any]) -> str:
 UNKNOWN = "whose columns are not known yet"
 
 
-def test_a_dataset_prints_the_columns_that_need_no_job(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(places.Place, "_run", refuse)
+def test_a_dataset_prints_its_columns_without_calling_a_function() -> None:
     Path("in.csv").write_text("\ufeffitem; sold\nrye; 9\n")
     Path("in.csv.gz").write_bytes(gzip.compress(b"item,sold\nrye,9\n"))
-    Path("title.csv").write_text("Sales\nitem,sold\nrye,9\n")
-    Path("in.jsonl").write_text('{"item": "rye"}\n{"item": null, "tags": ["a"]}\n')
-    Path("long.jsonl").write_text('{"n": 1}\n' * 50_000)
+    Path("wide.csv").write_text("item,sold\nrye,9\n", encoding="utf-16")
     Path("damaged").write_bytes(b"\xff{")
     os.mkfifo("pipe")
+    os.mkdir("many")
+    for number in range(101):
+        Path("many", f"{number:03}.csv").write_text("n\n1\n" if number < 100 else "late\n1\n")
     sales = gm.from_list([{"item": "rye", "sold": 9}])
 
     for dataset, columns in [
@@ -133,24 +134,43 @@ def test_a_dataset_prints_the_columns_that_need_no_job(monkeypatch: pytest.Monke
         (gm.read_csv("in.csv"), "item: str, sold: str"),
         (gm.read_csv("in.csv*", types={"sold": int}), "item: str, sold: int"),
         (gm.read_csv("in.csv", ["sold"], types="infer"), "sold: ?"),
-        (gm.read_csv("title.csv"), UNKNOWN),
-        (gm.read_json("in.jsonl"), "item: str, tags: list[str]"),
-        (gm.read_json("long.jsonl"), "n: int, and maybe others"),
+        (gm.read_csv("wide.csv"), "item: str, sold: str"),
+        (gm.read_csv("many"), "n: str, and maybe others"),
         (gm.read_json("missing", ["item"]), "item: ?"),
-        *((read(path), UNKNOWN) for read in (gm.read_csv, gm.read_json, gm.read_parquet) for path in ("missing", "damaged", "pipe")),
+        *(
+            (read(path), UNKNOWN)
+            for read in (gm.read_csv, gm.read_json, gm.read_parquet)
+            for path in ("missing", "damaged", "pipe", "pip*")
+        ),
     ]:
         assert columns_in(dataset) == columns
         assert "<Dataset" not in dataset._repr_html_()
 
 
-def test_a_dataset_prints_the_types_of_tables_and_declarations(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_printing_waits_for_no_job_and_restarts_no_interpreter() -> None:
+    Path("in.csv").write_text("item,sold\nrye,9\n")
+    sales = gm.read_csv("in.csv")
+    with session.LOCK, ThreadPoolExecutor() as pool:
+        assert columns_in(sales) == pool.submit(columns_in, sales).result() == UNKNOWN
+
+    with gm.local(threads=1):
+        interpreter = sales.map(lambda _: os.getpid())
+        before = interpreter.collect()
+        assert columns_in(sales) == "item: str, sold: str"
+        assert interpreter.collect() == before
+
+
+def test_a_dataset_prints_the_types_of_tables_and_declarations(request: pytest.FixtureRequest) -> None:
     pyarrow = pytest.importorskip("pyarrow")
     table = gm.from_list(pyarrow.table({"n": pyarrow.array([1], pyarrow.int8()), "tags": [["a"]], "day": [1]}))
     written = table.write_parquet("out", partition_by="day").output
     sales = gm.from_list([{"item": "rye", "sold": 9}])
-    monkeypatch.setattr(places.Place, "_run", refuse)
 
-    assert columns_in(written) == "n: int8, tags: list[string], day: ?"
+    assert columns_in(written) == "n: int8, tags: list[string], day: int64"
+    Path("in.jsonl").write_text('{"item": "rye"}\n{"item": null, "tags": ["a"], "size": {"kg": 1}}\n')
+    assert columns_in(gm.read_json("in.jsonl")) == "item: str, tags: list[str], size: dict"
+    Path("long.jsonl").write_text('{"n": 1}\n' * 50_000)
+    assert columns_in(gm.read_json("long.jsonl")) == "n: int, and maybe others"
     assert columns_in(table.map(refuse, returns={"score": float})) == "score: float64"
     assert columns_in(sales.group_by("item").agg(n="count", mean=("sold", "mean"))) == "item: str, n: int, mean: float"
     # There, the path names a folder of the store.

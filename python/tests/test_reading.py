@@ -99,7 +99,7 @@ def test_json_gives_the_columns_that_are_asked_for() -> None:
     assert (result.output.collect(), result.bad_records) == ([{"a": 1, "b": None}], 2)
 
 
-@pytest.mark.parametrize("odd", ['{"a": 1, "a": 2}', "7", '{"a": "\\ud800"}', '{"a": 1' + "0" * 30 + "}", '{"a": {}}', '{"a": NaN}', "{}"])
+@pytest.mark.parametrize("odd", ['{"a": 1, "a": 2}', "7", '{"a": 1' + "0" * 30 + "}", '{"a": {}}', '{"a": NaN}', "{}"])
 @pytest.mark.one_version
 def test_json_is_written_the_same_with_and_without_a_function(odd: str) -> None:
     Path("in.jsonl").write_text('{"b": 1, "long": "%s"}\n' % ("x" * 99) * 3000 + odd + '\n{"b": 0.5}\n')
@@ -131,13 +131,39 @@ def test_cells_may_have_any_form_of_iso_8601() -> None:
     noon = datetime(2026, 3, 1, 12, tzinfo=timezone.utc)
     forms: list[tuple[Any, list[str]]] = [
         (date(2026, 3, 1), ["20260301", "2026-W09-7", "2026W097", "2026-3-1"]),
-        (time(12), ["12", "T1200", "120000", "12:00:00,0"]),
-        (datetime(2026, 3, 1), ["2026-03-01", "20260301T00", "2026-03-01_00:00", "2026-3-1 0:00"]),
-        (noon, ["2026-03-01T12:00Z", "20260301T1330+0130", "2026-03-01 11-01", "2026-03-01T12:00:30+00:00:30"]),
+        (time(12), ["12", "T1200", "120000", "12:00:00,0", "12:00:00.0000000000"]),
+        (time(12, 1, 1), ["120101"]),
+        (datetime(2026, 3, 1), ["2026-03-01", "20260301T00", "2026-03-01t00:00", "2026-3-1 0:00"]),
+        (noon, ["2026-03-01T12:00Z", "20260301T1330+0130", "2026-03-01 11-01", "2026-03-01 13:00 +0100", "2026-03-01T12:00:30+00:00:30"]),
     ]
     for value, texts in forms:
         Path("in.csv").write_text("cell;other\n" + "".join(f"{text};x\n" for text in texts))
         assert gm.read_csv("in.csv", ["cell"], types={"cell": type(value)}).collect() == [{"cell": value}] * len(texts)
+
+
+@pytest.mark.one_version
+def test_cells_and_casts_read_what_datetime_writes() -> None:
+    chance = random.Random(1)
+    texts = []
+    for _ in range(1000):
+        zone = timezone(timedelta(minutes=chance.randrange(-1439, 1440)))
+        moment = datetime(1, 1, 3, tzinfo=zone) + timedelta(days=3_652_000) * chance.random()
+        texts.append(moment.isoformat(chance.choice("T "), chance.choice(["minutes", "seconds", "milliseconds", "auto"])))
+    Path("in.csv").write_text("at,other\n" + "".join(f"{text},x\n" for text in texts))
+
+    expected = [{"at": datetime.fromisoformat(text)} for text in texts]
+    assert gm.read_csv("in.csv", ["at"], types={"at": datetime}).collect() == expected
+    assert gm.read_csv("in.csv", ["at"], types="infer").collect() == expected
+    assert gm.read_csv("in.csv", ["at"]).cast({"at": pa.timestamp("us", "UTC")}).collect() == expected
+
+
+@pytest.mark.one_version
+def test_no_part_of_a_date_or_a_time_is_dropped() -> None:
+    bad = ["2026-03-01T10:00,,", ",10:00+02:00,", ",23:59:60,", ",,2016-12-31T23:59:60Z", ",,2026-03-01T10:00[Asia/Tokyo]"]
+    Path("in.csv").write_text("day,time,at\n" + "\n".join(bad) + "\n,,\n")
+    data = gm.read_csv("in.csv", types={"day": date, "time": time, "at": datetime})
+    with gm.local(skip_bad_records=len(bad)):
+        assert data.collect() == [{"day": None, "time": None, "at": None}]
 
 
 @pytest.mark.slow

@@ -41,6 +41,8 @@ class Lock:
 
     def __init__(self) -> None:
         self.lock = threading.RLock()
+        # How often its holder has acquired it.
+        self.depth = 0
         os.register_at_fork(after_in_child=self.after_fork)
 
     def after_fork(self) -> None:
@@ -48,13 +50,26 @@ class Lock:
             self.lock.release()
         else:
             self.lock = threading.RLock()
+            self.depth = 0
             context.running = None
+
+    def acquire_if_free(self) -> bool:
+        """Returns False at once if any thread holds the lock, even this one."""
+        if self.depth or not self.lock.acquire(blocking=False):
+            return False
+        self.depth += 1
+        return True
+
+    def release(self) -> None:
+        self.depth -= 1
+        self.lock.release()
 
     def __enter__(self) -> None:
         self.lock.acquire()
+        self.depth += 1
 
     def __exit__(self, *_: object) -> None:
-        self.lock.release()
+        self.release()
 
 
 # Only one job runs at a time, because each job uses all cores.

@@ -111,8 +111,8 @@ class Actions(Base[T]):
         """
         # One more record tells whether any are left out.
         records = self.take(at_least(0, n, "n") + 1)
-        known = known_columns(self._node)
         # Records tell more about their types than a sample of the input does.
+        known = known_columns(self._node, tables_only=bool(records[:n]))
         types = known.table_types if records[:n] else known.types
         RecordTable(records, n, types).show()
 

@@ -1,6 +1,6 @@
-"""The columns of a Dataset that can be shown at once: it starts no job, and calls no user function.
+"""The columns of a Dataset that can be shown at once, without calling a user function.
 
-The sources' columns come from `file_heads.py` and from the samples of lists. `_plan/schema.py`
+The sources' columns come from `source_columns.py` and from the samples of lists. `_plan/schema.py`
 derives all others from them. A type from a table or a declaration has Arrow's name, such as `int8`.
 A type from Python's values has Python's name.
 """
@@ -8,7 +8,6 @@ A type from Python's values has Python's name.
 from __future__ import annotations
 
 from dataclasses import replace
-from functools import reduce
 from typing import Any, Mapping, NamedTuple
 
 from gristmill._client import places
@@ -16,14 +15,14 @@ from gristmill._client.value_types import Sample, common_name
 from gristmill._codec import arrow, schemas
 from gristmill._codec.nested import LISTS
 from gristmill._codec.schemas import INFERRED, OF_TABLE, Column
-from gristmill._dataset import file_heads
 from gristmill._dataset.annotations import TYPE_NAMES
+from gristmill._dataset.source_columns import find_columns
 from gristmill._operators import each
 from gristmill._plan import nodes
 from gristmill._plan.graph import VALUES, Files
 from gristmill._plan.nodes import OPEN, Node, Schema
 from gristmill._plan.probing import named_columns
-from gristmill._plan.schema import Depth, Resolver, Sources, schema_after, schema_of_table, united
+from gristmill._plan.schema import Depth, Resolver, Sources, schema_after
 
 UNKNOWN_TYPE = "?"
 # A field with this stream has no type of Arrow. Its name is the name of a type of Python.
@@ -48,12 +47,15 @@ class KnownColumns(NamedTuple):
     is_complete: bool
 
 
-def known_columns(last: Node) -> KnownColumns:
-    """Never raises: the next action reports what is wrong with a file or a plan."""
+def known_columns(last: Node, tables_only: bool = False) -> KnownColumns:
+    """Never raises: the next action reports what is wrong with a file or a plan.
+
+    With `tables_only`, it opens only the files that store types.
+    """
     try:
         newest_first = reversed(list(nodes.nodes_of(last)))
         place = places.current(node.created_within for node in newest_first)
-        resolver = DisplayResolver(Heads(is_local=not place._cluster))
+        resolver = DisplayResolver(DisplaySources(place, tables_only))
         schema = resolver.schema_of(last, Depth.ALL)
         types = {name: type_name_of(name, column) for name, column in schema.columns.items()}
     except Exception:
@@ -66,9 +68,10 @@ def known_columns(last: Node) -> KnownColumns:
     return KnownColumns(types, table_types, schema.is_closed)
 
 
-class Heads(Sources):
-    def __init__(self, is_local: bool) -> None:
-        self.is_local = is_local
+class DisplaySources(Sources):
+    def __init__(self, place: places.Place, tables_only: bool) -> None:
+        self.place = place
+        self.formats = ("parquet",) if tables_only else ("parquet", "csv", "json")
 
     def schema_of(self, read: nodes.ReadFiles | nodes.ReadStored, depth: Depth) -> Schema:
         if isinstance(read, nodes.ReadStored):
@@ -79,19 +82,11 @@ class Heads(Sources):
             return schema_of_types({"value": "str"}, is_closed=True)
 
         found = OPEN
-        if self.is_local and not read.decoder and not files.settings.get("encoding"):
-            try:
-                found = schema_of_files(files)
-            except Exception:
-                # The files are missing, damaged or unusual.
-                found = OPEN
-
-        named = named_columns(files)
-        if not named.is_closed:
-            return found
-
-        chosen = {name: found.columns.get(name, Column()) for name in named.columns}
-        return replace(named, columns=chosen)
+        if files.name in self.formats and not read.decoder:
+            found = find_columns(self.place, files)
+        if not found.columns:
+            return named_columns(files)
+        return with_declared_types(files, found) if files.name == "csv" else found
 
 
 class DisplayResolver(Resolver):
@@ -135,40 +130,14 @@ def schema_of_stored(read: nodes.ReadStored) -> Schema:
     return read.schema
 
 
-def schema_of_files(files: Files) -> Schema:
-    local_files, is_all = file_heads.first_files(files)
-    paths = [file.path for file in local_files]
-    if files.name == "parquet":
-        tables = [schema_of_table(file_heads.parquet_schema(path)) for path in paths]
-        schema = reduce(united, tables)
-    elif files.name == "csv":
-        schema = schema_of_csv(files, paths)
-    elif files.name == "json":
-        sample = Sample()
-        for path in paths:
-            if sample.is_complete:
-                file_heads.add_json_lines(path, sample)
-        schema = schema_of_sample(sample)
-    else:
-        return OPEN
-
-    columns = dict(schema.columns)
-    if not files.settings.get("is_output"):
-        for file in local_files:
-            for name in file.partitions:
-                columns.setdefault(name, Column())
-    return Schema(columns, schema.is_closed and is_all)
-
-
-def schema_of_csv(files: Files, paths: list[str]) -> Schema:
+def with_declared_types(files: Files, found: Schema) -> Schema:
     declared = files.settings.get("types", {})
     other_type = files.settings.get("other_type", {"kind": "str"})
     types = {}
-    for path in paths:
-        for name in file_heads.csv_header(path, str(files.format)):
-            kind = declared.get(name, other_type)["kind"]
-            types[name] = None if kind == "infer" else kind
-    return schema_of_types(types, is_closed=True)
+    for name in found.columns:
+        kind = declared.get(name, other_type)["kind"]
+        types[name] = None if kind == "infer" else kind
+    return schema_of_types(types, found.is_closed)
 
 
 def has_python_type(column: Column) -> bool:
@@ -199,10 +168,17 @@ def type_name_of(name: Any, column: Column) -> str:
     if field is None:
         return UNKNOWN_TYPE
 
-    arrow_name = arrow_type_name(field.type)
     if column.origin == INFERRED:
-        return PYTHON_NAMES.get(arrow_name, arrow_name)
-    return arrow_name
+        return python_type_name(field.type)
+    return arrow_type_name(field.type)
+
+
+def python_type_name(type_: Any) -> str:
+    if arrow.name_of(type_) in LISTS:
+        return f"list[{python_type_name(type_.value_type)}]"
+
+    arrow_name = arrow_type_name(type_)
+    return "dict" if arrow_name == "struct" else PYTHON_NAMES.get(arrow_name, arrow_name)
 
 
 def arrow_type_name(type_: Any) -> str:

@@ -26,7 +26,6 @@ from gristmill._plan.inference import (
     refuse_unclear_dates,
     types_of,
 )
-from gristmill._plan.json_columns import names_at_start
 from gristmill._plan.nodes import OPEN, ReadFiles, ReadStored, Schema
 from gristmill._plan.schema import Depth, Sources
 
@@ -61,6 +60,8 @@ class Prober(Sources):
         self.run = run
         self.is_local = is_local
         self.read_once = read_once
+        # For `Depth.SAMPLE`: the formats that are read only in part, with the number of rows.
+        self.sample_sizes = {"json": SAMPLE_RECORDS}
         self.found: dict[tuple[Files, bool], Schema] = {}
         # The columns that a Parquet reader names, and that only some of its files have.
         self.optional: dict[Files, Columns] = {}
@@ -90,7 +91,7 @@ class Prober(Sources):
         if files in self.read_once or self.has_pipe(files):
             return named
 
-        is_sample = files.name == "json" and depth is Depth.SAMPLE
+        is_sample = files.name in self.sample_sizes and depth is Depth.SAMPLE
         whole = self.found.get((files, False))
         if whole:
             return whole
@@ -127,9 +128,6 @@ class Prober(Sources):
             return
 
         self.checked.add(files)
-        if self.is_local and names_at_start(files).issuperset(names):
-            return
-
         all_fields = ReadFiles(replace(files, settings={**files.settings, "columns": []}))
         for depth in (Depth.SAMPLE, Depth.ALL):
             schema = self.schema_of(all_fields, depth)
@@ -182,7 +180,7 @@ class Prober(Sources):
             footers_only = {"columns": [], "optional": optional, "has_no_rows": True}
             source = replace(files, settings={**files.settings, **footers_only})
 
-        max_rows = SAMPLE_RECORDS if is_sample else None
+        max_rows = self.sample_sizes[files.name] if is_sample else None
         named = named_columns(files)
         reader = reader_of(files) if files.name == "csv" else each.Read(is_parquet)
         try:

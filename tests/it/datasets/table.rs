@@ -286,6 +286,8 @@ fn parquet_keeps_dates_and_decimals_and_may_be_empty() {
     assert_eq!(as_text.first().unwrap().unwrap(), r#""1970-01-01T00:00:00+00:00" ["0.00"]"#);
     let unfit = read_parquet::<BTreeMap<String, u32>>(path("sales")).count().unwrap_err().to_string();
     assert!(unfit.contains("expected u32") && unfit.contains(r#"string "2026-01-01""#), "{unfit}");
+    let far = from_iter([Sale { day: NaiveDate::MAX, ..sale(0) }]).write_parquet(path("far")).unwrap_err().to_string();
+    assert!(far.contains("a date must lie in the years 1 to 9999"), "{far}");
     read_parquet::<Sale>(path("sales")).filter(|_| false).write_parquet(path("none")).unwrap();
     assert_eq!(read_parquet::<Sale>(path("none")).count().unwrap(), 0);
 }

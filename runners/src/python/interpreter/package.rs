@@ -72,8 +72,8 @@ const EMBEDDED: Programs = package!(
         "series" "tables" "tags" "tensors" "types" "values" "zones";
     "_connectors/": "__init__" "files" "fragments" "sink";
     "_dataset/": "__init__" "across_rows" "actions" "annotations" "arguments" "base" "cast_types" "check" "dataset"
-        "declarations" "file_heads" "given_records" "iteration" "joins" "keys_method" "keywords" "known_columns"
-        "options" "reading" "reprs" "result" "saved_calls" "service_options" "sources" "splits" "table" "totals"
+        "declarations" "given_records" "iteration" "joins" "keys_method" "keywords" "known_columns"
+        "options" "reading" "reprs" "result" "saved_calls" "service_options" "source_columns" "sources" "splits" "table" "totals"
         "value_rules" "write_options" "writers";
     "_job_file/": "__init__" "check" "counter_names" "fingerprints" "job" "operators" "shadowed_builtins" "state"
         "steps";
@@ -81,7 +81,7 @@ const EMBEDDED: Programs = package!(
         "ends" "flows" "groups" "handover" "joins" "limits" "numbering" "ordering" "readings" "reshaping" "saved_tables"
         "skipped" "sums" "surveys" "totals" "turns" "views";
     "_plan/": "__init__" "actions" "captions" "captures" "category_filters" "claims" "class_arguments" "explain" "graph"
-        "homes" "identities" "inference" "inspection" "jobs" "joining" "json_columns" "late_values" "limited" "lowering"
+        "homes" "identities" "inference" "inspection" "jobs" "joining" "late_values" "limited" "lowering"
         "matching" "narrow_groups" "needs" "nodes" "orders" "origins" "physical" "planner" "probing" "reshaped"
         "reshaping" "saving" "schema" "script_classes" "sent_values" "shipping" "stateful" "totals" "unsendable";
     "_script/": "__init__" "assignments" "bytecode" "context" "digests" "effects" "expressions" "failures" "generators"

@@ -9,7 +9,10 @@ import sys
 NUMBERS = "0 -0 -0.0 7 -12 2147483648 -2147483649 999999999999999999 9223372036854775808 1e3 1E+2 2.5e-3 1e999 5e-324"
 WORDS = f"{NUMBERS} 0.1234567890123456789012 -{'9' * 60} null true false NaN Infinity -Infinity".split()
 # The last two stand for bytes that are not UTF-8.
-LETTERS = [*r"a bcdefghi \" \\ \/ \b \f \n \r \t \u0000 \u00e9 \uD83D \ude00".split(), *" \x7f\xe9\u2028\U0001f600\udce9\udcff"]
+LETTERS = [
+    *r"a bcdefghi \" \\ \/ \b \f \n \r \t \u0000 \u00e9 \uD83D \ude00 \uD83D\ude00".split(),
+    *" \x7f\xe9\u2028\U0001f600\udce9\udcff",
+]
 NOISE = [*'"\\{}[],:-+.e0 \t\x01', "\\u12", "tru", ""]
 chance = random.Random(int(sys.argv[1]))
 
@@ -36,6 +39,8 @@ def line() -> str:
 
 def parsed(text: str) -> str:
     try:
+        # An unpaired surrogate cannot be encoded. With pairs, a repeated name hides none.
+        json.dumps(json.loads(text, object_pairs_hook=list), ensure_ascii=False).encode()
         return ascii(json.loads(text.encode())) + "\n"
     except ValueError:
         return ""
