@@ -48,6 +48,6 @@ pub mod steps;
 pub mod sync;
 pub mod task;
 pub mod totals;
-pub mod value;
+mod value;
 
 pub use gristmill_knob::{self as knob, knob};

@@ -11,7 +11,7 @@ use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
 
 /// The `User-Agent` of all requests.
-pub const USER_AGENT: &str = concat!("gristmill/", env!("CARGO_PKG_VERSION"));
+pub(crate) const USER_AGENT: &str = concat!("gristmill/", env!("CARGO_PKG_VERSION"));
 /// Timeout for establishing a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for writing a request.
@@ -97,7 +97,7 @@ pub fn from_config(mut config: Config) -> Result<Client, Error> {
 }
 
 /// Describes a failed call in one line: the server's message, or the connection error.
-pub fn describe(error: &kube::Error) -> String {
+pub(crate) fn describe(error: &kube::Error) -> String {
     match error {
         kube::Error::Api(status) if !status.message.is_empty() => {
             format!("{} ({})", line(&status.message), status.code)

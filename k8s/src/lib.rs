@@ -4,7 +4,7 @@
 //! Kubernetes objects.
 //!
 //! [`pods::Launcher`] creates pods for the worker pools that a folder of files defines ([`pool`]). [`pod`] builds the
-//! pods, and [`reason`] explains their state. [`crd`] defines the MapReduceJob resource and [`operator`] reconciles it.
+//! pods, and `reason` explains their state. [`crd`] defines the MapReduceJob resource and [`operator`] reconciles it.
 //! [`secrets`] creates certificates, [`doctor`] diagnoses an installation, and [`manifests`] prints the manifests to
 //! install. Leader election, scaling and job state are handled by Gristmill itself, and are not stored in Kubernetes.
 
@@ -18,5 +18,5 @@ pub mod operator;
 pub mod pod;
 pub mod pods;
 pub mod pool;
-pub mod reason;
+mod reason;
 pub mod secrets;

@@ -13,11 +13,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 use crate::reason;
 
 /// Name of the container that runs the worker.
-pub const CONTAINER: &str = "worker";
+pub(crate) const CONTAINER: &str = "worker";
 /// Maximum number of bytes in a pod's name, which is also its host name and therefore a DNS label (RFC 1123; *Object Names and IDs*).
-pub const MAX_NAME_BYTES: usize = 63;
+pub(crate) const MAX_NAME_BYTES: usize = 63;
 /// Maximum number of bytes in a pool's name.
-pub const MAX_POOL_NAME_BYTES: usize = 32;
+pub(crate) const MAX_POOL_NAME_BYTES: usize = 32;
 /// Maximum number of digits in a seat's index. Enough for the largest pool.
 const INDEX_DIGITS: usize = 6;
 /// Number of hexadecimal digits in a generation, and in the digest that replaces the end of a long prefix.
@@ -215,7 +215,7 @@ pub fn selector(cluster: u64) -> String {
 }
 
 /// The cluster of a worker pod, from its labels.
-pub fn cluster(pod: &Pod) -> Option<u64> {
+pub(crate) fn cluster(pod: &Pod) -> Option<u64> {
     u64::from_str_radix(label(pod, CLUSTER)?, 16).ok()
 }
 
@@ -234,7 +234,7 @@ fn label<'p>(pod: &'p Pod, name: &str) -> Option<&'p str> {
 
 /// Converts a Kubernetes pod to the `Pod` type of the `cluster` crate. `None` if the pod has no name or UID, but pods
 /// from an API server always have both.
-pub fn engine_view(pod: &Pod) -> Option<pods::Pod> {
+pub(crate) fn engine_view(pod: &Pod) -> Option<pods::Pod> {
     let (phase, leaving, reason) = reason::standing(pod);
     let created = pod.metadata.creation_timestamp.as_ref().map_or(0, |time| time.0.as_millisecond());
     Some(pods::Pod {

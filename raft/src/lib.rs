@@ -10,7 +10,7 @@
 
 pub mod disk;
 mod identity;
-pub mod log;
+mod log;
 mod machine;
 mod message;
 pub mod model;

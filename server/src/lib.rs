@@ -3,7 +3,7 @@
 //! Masters and workers of Gristmill on a real network.
 //!
 //! [`boot`] runs a node. [`net`] accepts and opens its connections, and [`tls`] secures them. [`api`] serves the API
-//! calls, and `web` serves the web pages. [`world`] implements the environment that the masters and workers of
+//! calls, and `web` serves the web pages. `world` implements the environment that the masters and workers of
 //! `gristmill-cluster` run in. [`store`] is the storage that all nodes share. Commands find a master through
 //! [`client`]. Messages are defined in `gristmill-proto`, and the replicated log in `gristmill-raft`.
 
@@ -24,7 +24,7 @@ pub mod trace;
 pub mod ui;
 #[cfg(feature = "ui")]
 pub mod web;
-pub mod world;
+mod world;
 
 #[cfg(test)]
 mod tests;
@@ -37,7 +37,7 @@ pub use gristmill_raft as raft;
 
 /// The replicated log's environment in production: Tokio, gRPC, sled and a folder.
 #[derive(Debug)]
-pub struct Production;
+pub(crate) struct Production;
 
 impl raft::Env for Production {
     type Rt = TokioRuntime;

@@ -29,10 +29,12 @@ mod harness;
 mod invariants;
 mod knobs;
 mod moments;
+mod net;
 mod observation;
 mod parallel;
 mod points;
 mod random;
+mod store;
 mod timeline;
 mod trace;
 mod workload;
@@ -42,8 +44,6 @@ mod workload;
 pub mod case;
 #[cfg(feature = "campaigns")]
 pub mod marks;
-#[cfg(feature = "campaigns")]
-pub mod net;
 #[cfg(feature = "campaigns")]
 pub mod paper;
 #[cfg(feature = "campaigns")]
@@ -55,8 +55,6 @@ pub mod runtime;
 #[cfg(feature = "campaigns")]
 pub mod scale;
 #[cfg(feature = "campaigns")]
-pub mod store;
-#[cfg(feature = "campaigns")]
 pub mod sweep;
 #[cfg(feature = "campaigns")]
 pub mod world;
@@ -64,15 +62,11 @@ pub mod world;
 #[cfg(not(feature = "campaigns"))]
 mod marks;
 #[cfg(not(feature = "campaigns"))]
-mod net;
-#[cfg(not(feature = "campaigns"))]
 mod plan;
 #[cfg(not(feature = "campaigns"))]
 mod run;
 #[cfg(not(feature = "campaigns"))]
 mod runtime;
-#[cfg(not(feature = "campaigns"))]
-mod store;
 #[cfg(not(feature = "campaigns"))]
 mod sweep;
 #[cfg(not(feature = "campaigns"))]

@@ -439,7 +439,7 @@ fn plans_of(kinds: u32, time: u32) -> impl Strategy<Value = Plan> {
 
 /// Generates the plan for a seed, as a proptest tree that can shrink it. With `swarm`, the plan uses only about a third
 /// of all kinds of faults. With `large`, it has three masters, eight workers and 20 seconds of faults.
-pub fn tree(seed: u64, swarm: bool, large: bool) -> Box<dyn ValueTree<Value = Plan>> {
+pub(crate) fn tree(seed: u64, swarm: bool, large: bool) -> Box<dyn ValueTree<Value = Plan>> {
     let mut random = stream(seed, Stream::Plan, 0);
     let mut kinds = 0;
     for kind in 0..KINDS {

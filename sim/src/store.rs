@@ -87,7 +87,7 @@ static ATTACHED: LazyLock<[Attached; 5]> = LazyLock::new(|| {
 
 /// The store as one node sees it. Clones share it.
 #[derive(Clone)]
-pub struct SharedStore {
+pub(crate) struct SharedStore {
     memory: Memory,
     publish: Publish,
     weather: Arc<Mutex<StoreWeather>>,

@@ -53,7 +53,7 @@ pub(crate) fn true_ms() -> u64 {
 
 /// The environment of one process. Clones share it.
 #[derive(Clone)]
-pub struct World(pub(crate) Arc<Inner>);
+pub(crate) struct World(pub(crate) Arc<Inner>);
 
 pub(crate) struct Inner {
     pub(crate) node: NodeId,
@@ -270,7 +270,7 @@ impl Env for World {
 }
 
 /// The environment of the masters' raft log.
-pub struct Log;
+pub(crate) struct Log;
 
 impl gristmill_raft::Env for Log {
     type Rt = SimRuntime;

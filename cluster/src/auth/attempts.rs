@@ -33,7 +33,7 @@ fn free_failures() -> u32 {
 
 /// Recent failed attempts, by name and address.
 #[derive(Debug, Default)]
-pub struct Attempts {
+pub(crate) struct Attempts {
     counters: BTreeMap<String, Failures>,
 }
 
@@ -84,7 +84,7 @@ impl Attempts {
     ///
     /// # Errors
     /// Returns how long to wait before the next attempt.
-    pub fn begin(&mut self, name: &str, from: &str, now: Duration) -> Result<(), Duration> {
+    pub(crate) fn begin(&mut self, name: &str, from: &str, now: Duration) -> Result<(), Duration> {
         self.check(name, from, now)?;
         self.failed(name, from, now);
         Ok(())
@@ -94,7 +94,7 @@ impl Attempts {
     ///
     /// # Errors
     /// Returns how long to wait before the next attempt.
-    pub fn check(&self, name: &str, from: &str, now: Duration) -> Result<(), Duration> {
+    pub(crate) fn check(&self, name: &str, from: &str, now: Duration) -> Result<(), Duration> {
         let [both, address, anywhere] = keys(name, from);
         let allowed_at = |(key, free): (String, u32)| {
             self.counters.get(&key).map_or(Duration::ZERO, |failures| failures.until(now, free))
@@ -107,7 +107,7 @@ impl Attempts {
     }
 
     /// Records a failed attempt.
-    pub fn failed(&mut self, name: &str, from: &str, now: Duration) {
+    pub(crate) fn failed(&mut self, name: &str, from: &str, now: Duration) {
         for (key, _) in keys(name, from) {
             let known = self.counters.get(&key);
             let count = known.map_or(0, |failures| failures.unexpired(now)).saturating_add(1);
@@ -131,7 +131,7 @@ impl Attempts {
     /// Records a successful attempt. Clears the failures of this name from this address. In the per-address and
     /// per-name counters, only this attempt is undone, because their other failures may come from other names and
     /// addresses.
-    pub fn succeeded(&mut self, name: &str, from: &str, now: Duration) {
+    pub(crate) fn succeeded(&mut self, name: &str, from: &str, now: Duration) {
         let [(both, _), address, anywhere] = keys(name, from);
         self.counters.remove(&both);
         for (key, _) in [address, anywhere] {

@@ -4,7 +4,7 @@
 //! Access tokens are JWTs, signed with Ed25519 only ([`token`]). Passwords are stored as argon2id verifiers
 //! ([`password`]). Refresh tokens and machine tokens are random, and only their SHA-256 is stored ([`random_token`]).
 
-pub mod attempts;
+pub(crate) mod attempts;
 pub mod password;
 pub mod random_token;
 pub mod token;

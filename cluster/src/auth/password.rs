@@ -42,7 +42,7 @@ impl Cost {
     }
 
     /// Whether a verifier was created with this cost.
-    pub fn has_cost(self, verifier: &str) -> bool {
+    pub(crate) fn has_cost(self, verifier: &str) -> bool {
         let Ok(parsed) = PasswordHash::new(verifier) else { return false };
         Params::try_from(&parsed).is_ok_and(|params| {
             let has_one_lane = params.p_cost() == 1;
@@ -53,14 +53,14 @@ impl Cost {
 
 /// Hashes a password with argon2id. Blocks the thread, for a time that depends on `cost`. Returns `None` if the cost is
 /// not supported.
-pub fn verifier(password: &Secret, salt: &[u8; 16], cost: Cost) -> Option<String> {
+pub(crate) fn verifier(password: &Secret, salt: &[u8; 16], cost: Cost) -> Option<String> {
     let hashed = cost.argon2()?.hash_password_with_salt(password.expose().as_bytes(), salt);
     hashed.ok().map(|hashed| hashed.to_string())
 }
 
 /// Whether a password matches its verifier (stored hash). If the verifier is invalid, as for an unknown user, the
 /// password is hashed anyway, so that the response time does not reveal whether the user exists.
-pub fn is_right(password: &Secret, verifier: &str, cost: Cost) -> bool {
+pub(crate) fn is_right(password: &Secret, verifier: &str, cost: Cost) -> bool {
     let parsed = PasswordHash::new(verifier).ok().filter(|parsed| parsed.hash.is_some());
     match (parsed, cost.argon2()) {
         (Some(parsed), _) => Argon2::default().verify_password(password.expose().as_bytes(), &parsed).is_ok(),

@@ -37,7 +37,7 @@ pub fn make(kind: Kind, session: u64, random: &Zeroizing<[u8; 32]>) -> Secret {
 }
 
 /// Whether a text has the prefix of this kind.
-pub fn has_kind(kind: Kind, text: &str) -> bool {
+pub(crate) fn has_kind(kind: Kind, text: &str) -> bool {
     text.starts_with(kind.prefix())
 }
 
@@ -60,7 +60,7 @@ pub fn digest(random: &Zeroizing<[u8; 32]>) -> [u8; 32] {
 }
 
 /// Compares two digests in constant time.
-pub fn same(left: &[u8], right: &[u8]) -> bool {
+pub(crate) fn same(left: &[u8], right: &[u8]) -> bool {
     left.len() == 32 && left.ct_eq(right).into()
 }
 

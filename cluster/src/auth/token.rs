@@ -1,7 +1,7 @@
 //! Access tokens: JWTs (RFC 7519) that are signed with Ed25519 (RFC 8037) only.
 //!
 //! `jsonwebtoken` encodes and decodes them, `ring` signs and verifies. No other algorithm is installed, so a token
-//! with another algorithm is rejected before any key is used. [`Claims::check_validity`] checks the validity period.
+//! with another algorithm is rejected before any key is used. `Claims::check_validity` checks the validity period.
 
 use std::sync::Once;
 
@@ -19,9 +19,9 @@ use zeroize::Zeroizing;
 use super::Secret;
 
 /// The audience of tokens.
-pub const AUDIENCE: &str = "gristmill";
+pub(crate) const AUDIENCE: &str = "gristmill";
 /// Lifetime of an access token, in seconds.
-pub const LIFETIME_S: u64 = 30 * 60;
+pub(crate) const LIFETIME_S: u64 = 30 * 60;
 /// Tolerated clock skew, in seconds: how far the signing master's clock may be ahead of this machine's clock.
 const AHEAD_S: u64 = 60;
 /// Maximum length of a token, in bytes.
@@ -32,7 +32,7 @@ const MAX_LENGTH: usize = 4 << 10;
 pub struct Claims {
     /// Issuer: the cluster.
     pub iss: String,
-    /// Audience: [`AUDIENCE`].
+    /// Audience: `AUDIENCE`.
     pub aud: String,
     /// Subject: the user.
     pub sub: String,
@@ -67,7 +67,7 @@ impl Claims {
     ///
     /// # Errors
     /// [`Refusal::Expired`], [`Refusal::Early`].
-    pub fn check_validity(&self, now_s: u64) -> Result<(), Refusal> {
+    pub(crate) fn check_validity(&self, now_s: u64) -> Result<(), Refusal> {
         if now_s >= self.exp {
             return Err(Refusal::Expired);
         }
@@ -79,7 +79,7 @@ impl Claims {
 }
 
 /// The issuer of a cluster's tokens.
-pub fn issuer(cluster: u64) -> String {
+pub(crate) fn issuer(cluster: u64) -> String {
     format!("gristmill/{cluster:016x}")
 }
 
@@ -126,17 +126,21 @@ pub fn sign(claims: &Claims, kid: &str, secret: &[u8]) -> Option<Secret> {
 
 /// A token with a valid signature.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Verified {
+pub(crate) struct Verified {
     pub kid: String,
     pub claims: Claims,
 }
 
-/// Verifies the signature, issuer and audience of a token. The caller must check with [`Claims::check_validity`]
+/// Verifies the signature, issuer and audience of a token. The caller must check with `Claims::check_validity`
 /// whether the token has expired.
 ///
 /// # Errors
 /// [`Refusal::Foreign`], [`Refusal::Key`].
-pub fn verified(token: &str, cluster: u64, key: impl FnOnce(&str) -> Option<Bytes>) -> Result<Verified, Refusal> {
+pub(crate) fn verified(
+    token: &str,
+    cluster: u64,
+    key: impl FnOnce(&str) -> Option<Bytes>,
+) -> Result<Verified, Refusal> {
     use_ring();
     let header = decode_header(token).map_err(|_| Refusal::Foreign)?;
     if token.len() > MAX_LENGTH || header.alg != Algorithm::EdDSA {

@@ -58,7 +58,7 @@ impl Access {
     }
 
     /// Whether any enabled user has all rights.
-    pub fn has_administrator(&self) -> bool {
+    pub(crate) fn has_administrator(&self) -> bool {
         self.users.values().any(|user| !user.disabled && self.rights_of(&user.role) == Rights::ALL)
     }
 
@@ -75,11 +75,11 @@ impl Access {
     }
 
     /// Rights of a role; empty if the role does not exist.
-    pub fn rights_of(&self, role: &str) -> Rights {
+    pub(crate) fn rights_of(&self, role: &str) -> Rights {
         rights::built_in(role).or_else(|| self.roles.get(role).copied()).unwrap_or_default()
     }
 
-    pub fn has_role(&self, role: &str) -> bool {
+    pub(crate) fn has_role(&self, role: &str) -> bool {
         rights::built_in(role).is_some() || self.roles.contains_key(role)
     }
 
@@ -89,7 +89,7 @@ impl Access {
     }
 
     /// Whether anybody who can reach a master may register as a user.
-    pub fn registration(&self) -> bool {
+    pub(crate) fn registration(&self) -> bool {
         self.registration
     }
 
@@ -156,7 +156,7 @@ impl Access {
     ///
     /// # Errors
     /// As [`Access::principal`]; also if there is no such token.
-    pub fn principal_of_token(
+    pub(crate) fn principal_of_token(
         &self,
         session: u64,
         digest: &[u8; 32],
@@ -205,7 +205,7 @@ impl Access {
     }
 
     /// Whether both have the same users, sessions, roles, keys and policy. Ignores the audit log.
-    pub fn has_accounts_of(&self, other: &Self) -> bool {
+    pub(crate) fn has_accounts_of(&self, other: &Self) -> bool {
         self.users == other.users
             && self.sessions == other.sessions
             && self.roles == other.roles

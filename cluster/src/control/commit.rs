@@ -34,7 +34,7 @@ pub fn scratch_root(cluster: u64) -> String {
 /// The two name prefixes of scratch objects. Jobs write under the first. A store that supports renaming moves objects
 /// under the second before deleting them. No other objects have these prefixes. A delayed rename can add objects under
 /// the second prefix even after it has been emptied.
-pub fn all_scratch(cluster: u64) -> [String; 2] {
+pub(crate) fn all_scratch(cluster: u64) -> [String; 2] {
     let root = scratch_root(cluster);
     [format!("{root}{cluster:016x}-"), format!("{root}{ENDED}/")]
 }
@@ -76,7 +76,7 @@ pub(crate) fn table_at_start(cluster: u64, job: u64) -> String {
 
 /// Name of the object in which a failed job with steps saves its progress, so that a retry can resume. The scratch
 /// folder of such a job is kept for a while.
-pub fn resumable(cluster: u64, job: u64) -> String {
+pub(crate) fn resumable(cluster: u64, job: u64) -> String {
     format!("{}resumable", scratch(cluster, job))
 }
 
@@ -93,7 +93,7 @@ pub(crate) fn bad_records_of_passes(cluster: u64, parent: &Job) -> String {
 
 /// The name under which a pass publishes a part; `None` unless the pass's `output` is a dataset in the scratch folder
 /// of the job `parent`.
-pub fn dataset_part(cluster: u64, parent: u64, output: &str, part: u32) -> Option<String> {
+pub(crate) fn dataset_part(cluster: u64, parent: u64, output: &str, part: u32) -> Option<String> {
     if !output.starts_with(&scratch(cluster, parent)) {
         return None;
     }
@@ -112,12 +112,12 @@ pub fn segments(cluster: u64, job: u64, map: u32, attempt: AttemptId) -> String 
 }
 
 /// Name of the object with the bad records that a map task skipped.
-pub fn bad_records(cluster: u64, job: u64, map: u32, attempt: AttemptId) -> String {
+pub(crate) fn bad_records(cluster: u64, job: u64, map: u32, attempt: AttemptId) -> String {
     format!("{}.bad", segments(cluster, job, map, attempt))
 }
 
 /// Names of the bad-record objects of all finished maps of a job, in map order.
-pub fn all_bad_records(cluster: u64, job: &Job) -> Vec<String> {
+pub(crate) fn all_bad_records(cluster: u64, job: &Job) -> Vec<String> {
     let mut names = Vec::new();
     for (map, task) in (0..).zip(&job.maps) {
         let Some(result) = &task.result else { continue };
@@ -134,17 +134,17 @@ pub fn part(cluster: u64, job: u64, part: u32, attempt: AttemptId) -> String {
 }
 
 /// Scratch folder of the app's extra files, which every attempt writes with the same content.
-pub fn extras(cluster: u64, job: u64) -> String {
+pub(crate) fn extras(cluster: u64, job: u64) -> String {
     format!("{}extras/", scratch(cluster, job))
 }
 
 /// Scratch folder of the side files of all attempts. It lies within [`extras`], so that one listing finds both.
-pub fn all_side_files(cluster: u64, job: u64) -> String {
+pub(crate) fn all_side_files(cluster: u64, job: u64) -> String {
     format!("{}_side-files/", extras(cluster, job))
 }
 
 /// Scratch folder of one attempt's side files.
-pub fn side_files(cluster: u64, job: u64, attempt: AttemptId) -> String {
+pub(crate) fn side_files(cluster: u64, job: u64, attempt: AttemptId) -> String {
     format!("{}{}-{}/", all_side_files(cluster, job), attempt.term, attempt.counter)
 }
 
@@ -154,24 +154,24 @@ pub fn logs(cluster: u64, job: u64) -> String {
 }
 
 /// Name prefix of a task's log objects, relative to the `logs` folder. `task` is a display name such as "map 12".
-pub fn log_of(task: &str) -> String {
+pub(crate) fn log_of(task: &str) -> String {
     let (stage, partition) = task.split_once(' ').unwrap_or((task, "0"));
     format!("{stage}-{partition:0>5}.")
 }
 
 /// Name of one piece of an attempt's log.
-pub fn log(cluster: u64, job: u64, task: &str, attempt: AttemptId, piece: u32) -> String {
+pub(crate) fn log(cluster: u64, job: u64, task: &str, attempt: AttemptId, piece: u32) -> String {
     let AttemptId { term, counter } = attempt;
     format!("{}{}{term}-{counter}/{piece:05}", logs(cluster, job), log_of(task))
 }
 
 /// Name of the object with the last log lines of a worker's pod. Stored with the job's logs.
-pub fn log_of_pod(cluster: u64, job: u64, uid: &str) -> String {
+pub(crate) fn log_of_pod(cluster: u64, job: u64, uid: &str) -> String {
     format!("{}pod-{uid}", logs(cluster, job))
 }
 
 /// Folder of the audit events that were moved to the store. Each file is named after its last event, and never deleted.
-pub fn audit(cluster: u64) -> String {
+pub(crate) fn audit(cluster: u64) -> String {
     format!("{ROOT}/{cluster:016x}/audit/")
 }
 

@@ -28,7 +28,7 @@ pub fn summed<'f>(functions: impl IntoIterator<Item = &'f FunctionFigures>) -> F
 }
 
 /// The messages of these figures.
-pub fn messages(figures: &Figures) -> Vec<FunctionFigures> {
+pub(crate) fn messages(figures: &Figures) -> Vec<FunctionFigures> {
     let details = |details: &[Detail]| {
         let detail = |Detail { name, example, amount }| FigureDetail { name, example, amount };
         details.iter().cloned().map(detail).collect()

@@ -83,7 +83,7 @@ pub fn events(cluster: u64, job: &Job, from_ms: u64) -> Vec<JobEvent> {
 }
 
 /// The event that assigned an attempt to a worker; `None` if the time is unknown.
-pub fn assigned(stage: Stage, partition: u32, attempt: AttemptId, info: &AttemptInfo) -> Option<JobEvent> {
+pub(crate) fn assigned(stage: Stage, partition: u32, attempt: AttemptId, info: &AttemptInfo) -> Option<JobEvent> {
     if info.given_ms == 0 {
         return None;
     }

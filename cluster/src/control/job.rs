@@ -130,7 +130,7 @@ impl Job {
     }
 
     /// Display name of its app: the name under which the app was pushed, if any, else the app's own name.
-    pub fn app_name(&self) -> &str {
+    pub(crate) fn app_name(&self) -> &str {
         let app = self.spec.app.as_ref();
         app.map_or("", |app| if app.pushed.is_empty() { &app.name } else { &app.pushed })
     }
@@ -146,12 +146,12 @@ impl Job {
     }
 
     /// Whether the job can commit as soon as all maps are done, because it runs no reduce tasks.
-    pub fn ends_with_maps(&self) -> bool {
+    pub(crate) fn ends_with_maps(&self) -> bool {
         self.phase() == Phase::Map || self.is_map_only()
     }
 
     /// Whether the job still accepts task results.
-    pub fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.passes.is_none() && matches!(self.state, JobState::Mapping | JobState::Shuffling | JobState::Reducing)
     }
 
@@ -171,7 +171,7 @@ impl Job {
     }
 
     /// Number of failed attempts of one task after which the job fails.
-    pub fn max_attempts(&self) -> usize {
+    pub(crate) fn max_attempts(&self) -> usize {
         match self.spec.max_attempts {
             0 => limits::ATTEMPTS as usize,
             requested => requested.min(limits::MAX_ATTEMPTS) as usize,
@@ -303,7 +303,7 @@ impl Job {
 
     /// Maps whose segments are on this worker. Empty once the job has stopped running tasks, because it does not need
     /// the segments then.
-    pub fn maps_on(&self, worker: u64) -> impl Iterator<Item = u32> + '_ {
+    pub(crate) fn maps_on(&self, worker: u64) -> impl Iterator<Item = u32> + '_ {
         let max_maps = if self.is_open() { usize::MAX } else { 0 };
         let on_worker = self.on_workers.range((worker, 0)..=(worker, u32::MAX));
         on_worker.map(|(_, map)| *map).take(max_maps)

@@ -9,13 +9,13 @@ pub const LEVEL: u32 = 11;
 pub const PREVIOUS_LEVEL: u32 = LEVEL - 1;
 /// The lowest feature level at which a job can allow an empty result, and say what to do about deleted and unrecorded
 /// inputs of its table.
-pub const ACCIDENTS_LEVEL: u32 = 11;
+pub(crate) const ACCIDENTS_LEVEL: u32 = 11;
 /// The lowest feature level at which a failed or cancelled job keeps the attempts that were running at its end.
 pub const INTERRUPTED_LEVEL: u32 = 11;
 
 // Only `apply` needs the next four levels: a log from an earlier release must replay to the state that it had then.
 /// The lowest feature level at which a job remembers that it must keep its build.
-pub const RESTART_LEVEL: u32 = 3;
+pub(crate) const RESTART_LEVEL: u32 = 3;
 /// The lowest feature level at which counters have the limits in [`gristmill_engine::stats::counters`].
 pub const COUNTERS_LEVEL: u32 = 4;
 /// The lowest feature level with reserved workers, and at which the reason for a lost attempt can be corrected.
@@ -28,38 +28,38 @@ pub const FIGURES_LEVEL: u32 = 10;
 /// the existing job.
 pub const KEY_MS: u64 = 24 * 60 * 60 * 1000;
 /// Maximum number of submission keys that are remembered.
-pub const KEYS: usize = 2 << 20;
+pub(crate) const KEYS: usize = 2 << 20;
 /// Maximum number of unarchived jobs. Passes count towards this limit, but may start even when it is reached.
-pub const JOBS: usize = 20_000;
+pub(crate) const JOBS: usize = 20_000;
 /// Maximum number of unfinished jobs of one user.
 pub const JOBS_OF_A_USER: u32 = 5_000;
 /// Maximum number of archived jobs in the state. When it is exceeded, the oldest are dropped.
 pub const ARCHIVE: usize = 10_000;
 /// Maximum number of live workers.
-pub const WORKERS: usize = 10_000;
+pub(crate) const WORKERS: usize = 10_000;
 /// Maximum number of drained workers that are remembered, so that their pods can be deleted.
-pub const DRAINED: usize = 1_000;
+pub(crate) const DRAINED: usize = 1_000;
 /// Maximum number of pools.
-pub const POOLS: usize = 64;
+pub(crate) const POOLS: usize = 64;
 /// Maximum length of a pool's name, in bytes.
-pub const POOL_NAME_BYTES: usize = 32;
+pub(crate) const POOL_NAME_BYTES: usize = 32;
 /// Maximum number of workers in a pool.
-pub const POOL_WORKERS: u32 = 10_000;
+pub(crate) const POOL_WORKERS: u32 = 10_000;
 /// Maximum idle timeout that a pool can set for its workers, in milliseconds.
-pub const POOL_IDLE_MS: u64 = 30 * 24 * 60 * 60 * 1000;
+pub(crate) const POOL_IDLE_MS: u64 = 30 * 24 * 60 * 60 * 1000;
 /// Maximum number of capabilities that a worker has or a job requires.
 pub const CAPABILITIES: usize = 16;
 /// Maximum number of jobs that a drain command lists. The history of each listed job records that the worker is
 /// leaving. Jobs with segments on the worker record this even if they are not listed.
-pub const DRAINED_JOBS: usize = 64;
+pub(crate) const DRAINED_JOBS: usize = 64;
 /// Maximum number of slots of a worker.
-pub const SLOTS: u32 = 1_024;
+pub(crate) const SLOTS: u32 = 1_024;
 /// Maximum number of apps that a worker offers.
-pub const APPS: usize = 256;
+pub(crate) const APPS: usize = 256;
 /// Allowed range of `map_task_bytes`, the input size of each map task, in bytes.
 pub const MAP_TASK_BYTES: std::ops::RangeInclusive<u64> = 64 << 10..=16 << 30;
 /// Maximum number of map tasks of a job.
-pub const MAPS: u32 = 100_000;
+pub(crate) const MAPS: u32 = 100_000;
 /// Maximum number of parts of a job's output.
 pub const PARTS: u32 = gristmill_engine::job::MAX_PARTS;
 /// Maximum number of counters that a running attempt reports. Below [`COUNTERS_LEVEL`], it also limits the counters of
@@ -70,23 +70,23 @@ pub const COUNTER_BYTES: usize = 128;
 /// Maximum number of heaviest keys (keys with the most values) that are kept for a job.
 pub const HEAVY_KEYS: usize = heavy::KEYS_PER_JOB;
 /// Maximum number of heaviest keys that a part reports.
-pub const HEAVY_KEYS_OF_A_PART: usize = heavy::KEYS_PER_PART;
+pub(crate) const HEAVY_KEYS_OF_A_PART: usize = heavy::KEYS_PER_PART;
 /// Maximum length of a heaviest key, in bytes. Longer keys are truncated.
-pub const HEAVY_KEY_BYTES: usize = heavy::KEY_BYTES;
+pub(crate) const HEAVY_KEY_BYTES: usize = heavy::KEY_BYTES;
 /// Maximum length of an error message, in bytes.
 pub const ERROR_BYTES: usize = 4 << 10;
 /// Maximum length of the advice that comes with an error, in bytes.
-pub const NEXT_STEP_BYTES: usize = 1 << 10;
+pub(crate) const NEXT_STEP_BYTES: usize = 1 << 10;
 /// Maximum length of an input's or output's name, in bytes.
-pub const NAME_BYTES: usize = 1 << 10;
+pub(crate) const NAME_BYTES: usize = 1 << 10;
 /// Maximum length of a user name or an app name, in bytes.
 pub const SHORT_NAME_BYTES: usize = 64;
 /// Maximum length of a worker's name or a submission key, in bytes.
-pub const LONG_NAME_BYTES: usize = 128;
+pub(crate) const LONG_NAME_BYTES: usize = 128;
 /// Maximum size of an encoded job spec, including the follow-up jobs, in bytes.
 pub const SPEC_BYTES: usize = 64 << 10;
 /// Maximum number of jobs in a sequence: a job and its follow-up jobs (`then`).
-pub const SEQUENCE: usize = 16;
+pub(crate) const SEQUENCE: usize = 16;
 /// Maximum number of input names and patterns of a job.
 pub const INPUTS: usize = 1_000;
 /// Maximum number of flags of an app.
@@ -103,62 +103,62 @@ pub const LABELS: usize = 32;
 pub const ATTEMPTS: u32 = 4;
 pub use gristmill_engine::job::MAX_ATTEMPTS;
 /// Number of failures of one task, whatever their cause, after which its job fails.
-pub const FAILURES: usize = 64;
+pub(crate) const FAILURES: usize = 64;
 /// Maximum number of bad records that a job can ask to skip.
 pub const BAD_RECORDS: u64 = 100_000;
 /// Maximum number of incidents kept for a job. When it is exceeded, the oldest are dropped.
 pub const INCIDENTS: usize = 500;
 /// Maximum number of attempts that are recorded as interrupted by a job's end. It is below [`INCIDENTS`], so that they
 /// do not displace the failures that led to that end.
-pub const INTERRUPTED: usize = 256;
+pub(crate) const INTERRUPTED: usize = 256;
 /// Maximum length of an incident's text, in bytes.
 pub const INCIDENT_BYTES: usize = 256;
 /// Number of different workers on which a record must fail before it is treated as bad.
-pub const WORKERS_OF_A_BAD_RECORD: usize = 2;
+pub(crate) const WORKERS_OF_A_BAD_RECORD: usize = 2;
 /// Maximum number of task changes in one command.
-pub const CHANGES: usize = 4_096;
+pub(crate) const CHANGES: usize = 4_096;
 /// Maximum size of a snapshot chunk, in bytes.
-pub const SNAPSHOT_CHUNK: usize = 1 << 20;
+pub(crate) const SNAPSHOT_CHUNK: usize = 1 << 20;
 
 /// Progress of a finished task, in parts per million.
 pub const WHOLE_PPM: u32 = 1_000_000;
 /// Progress of a reducer that has fetched all segments, in parts per million.
 pub const FETCHED_PPM: u32 = 400_000;
 /// Progress of a map and of a reducer that have processed all of their input, and still have to store their output.
-pub const MAPPED_PPM: u32 = 990_000;
-pub const REDUCED_PPM: u32 = 950_000;
+pub(crate) const MAPPED_PPM: u32 = 990_000;
+pub(crate) const REDUCED_PPM: u32 = 950_000;
 
 /// Maximum number of users.
-pub const USERS: usize = 10_000;
+pub(crate) const USERS: usize = 10_000;
 /// Maximum length of a service account's name, including its namespace, in bytes.
-pub const ACCOUNT_BYTES: usize = 512;
+pub(crate) const ACCOUNT_BYTES: usize = 512;
 /// Maximum number of login sessions and machine tokens of all users together.
 pub const SESSIONS: usize = 200_000;
 /// Maximum number of login sessions of a user. Applies separately to the user's machine tokens. At the limit, a new
 /// login ends the oldest session, whereas a new token is refused.
-pub const SESSIONS_OF_A_USER: usize = 100;
+pub(crate) const SESSIONS_OF_A_USER: usize = 100;
 /// How long a login session lasts, in milliseconds.
-pub const SESSION_MS: u64 = 14 * 24 * 60 * 60 * 1000;
+pub(crate) const SESSION_MS: u64 = 14 * 24 * 60 * 60 * 1000;
 /// Allowed lifetimes of a machine token, in milliseconds.
-pub const TOKEN_MS: std::ops::RangeInclusive<u64> = 60_000..=366 * 24 * 60 * 60 * 1000;
+pub(crate) const TOKEN_MS: std::ops::RangeInclusive<u64> = 60_000..=366 * 24 * 60 * 60 * 1000;
 /// How long the previous refresh token still works, in milliseconds, because the response with the new token may have
 /// been lost.
-pub const REFRESH_AGAIN_MS: u64 = 60_000;
+pub(crate) const REFRESH_AGAIN_MS: u64 = 60_000;
 /// Maximum number of custom roles.
-pub const ROLES: usize = 100;
+pub(crate) const ROLES: usize = 100;
 /// Maximum number of signing keys, including replaced keys that are still valid.
-pub const SIGNING_KEYS: usize = 16;
+pub(crate) const SIGNING_KEYS: usize = 16;
 /// How long signatures of a replaced key stay valid, in milliseconds. Longer than the lifetime of an access token, so
 /// that a normal key rotation invalidates no token.
-pub const KEY_OVERLAP_MS: u64 = 60 * 60 * 1000;
+pub(crate) const KEY_OVERLAP_MS: u64 = 60 * 60 * 1000;
 /// Maximum number of audit events kept in the state. When it is exceeded, the oldest are dropped.
-pub const AUDIT: usize = 10_000;
+pub(crate) const AUDIT: usize = 10_000;
 /// Maximum number of audit events in one file in the store.
-pub const AUDIT_FILE: usize = 1_000;
+pub(crate) const AUDIT_FILE: usize = 1_000;
 /// Maximum length in bytes. Applies separately to an audit event's target and to its error message.
-pub const AUDIT_BYTES: usize = 512;
+pub(crate) const AUDIT_BYTES: usize = 512;
 /// Maximum number of audit events in one command.
-pub const AUDIT_EVENTS: usize = 1_000;
+pub(crate) const AUDIT_EVENTS: usize = 1_000;
 
 /// Whether a list of capabilities is within the limits.
 pub(super) fn are_capabilities(capabilities: &[String]) -> bool {

@@ -63,7 +63,7 @@
 //! Each attempt writes its own objects ([`commit`]). And [`master::Effect::Sweep`] deletes the objects that stale
 //! attempts leave behind.
 
-pub mod accounts;
+pub(crate) mod accounts;
 pub mod apply;
 pub mod commit;
 pub(crate) mod counters;
@@ -80,7 +80,7 @@ pub mod pools;
 mod record;
 mod refusal;
 pub mod rights;
-pub mod snapshot;
+pub(crate) mod snapshot;
 pub mod spec;
 pub mod state;
 pub(crate) mod stream;

@@ -87,7 +87,7 @@ impl<'s> Steps<'s> {
     }
 
     /// Names of the outputs in which the results of steps are kept (`keep_steps`).
-    pub fn kept(&self) -> impl Iterator<Item = String> {
+    pub(crate) fn kept(&self) -> impl Iterator<Item = String> {
         let kept = if self.spec.keep_steps.is_empty() { &[] } else { self.graph.kept() };
         kept.iter().map(|step| below(&self.spec.keep_steps, &step.name))
     }

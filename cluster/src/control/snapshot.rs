@@ -193,7 +193,7 @@ impl State {
     ///
     /// # Errors
     /// As [`State::restore`].
-    pub fn restored(&self, snapshot: &mut dyn io::Read) -> Result<Self, Damage> {
+    pub(crate) fn restored(&self, snapshot: &mut dyn io::Read) -> Result<Self, Damage> {
         let mut state = Self::understanding(self.understands.level);
         let mut last = None;
         let mut records = 0;

@@ -121,7 +121,7 @@ impl State {
     }
 
     /// Incarnation of the live worker with this name.
-    pub fn worker_named(&self, name: &str) -> Option<u64> {
+    pub(crate) fn worker_named(&self, name: &str) -> Option<u64> {
         self.workers.names.get(name).copied()
     }
 
@@ -171,7 +171,7 @@ impl State {
         self.workers.pools.values().map(Arc::as_ref)
     }
 
-    pub fn has_drained(&self, incarnation: u64) -> bool {
+    pub(crate) fn has_drained(&self, incarnation: u64) -> bool {
         self.workers.drained.contains_key(&incarnation)
     }
 

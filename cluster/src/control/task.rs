@@ -101,12 +101,12 @@ impl TaskRecord {
     }
 
     /// Whether the task was done, but its output is lost.
-    pub fn is_lost(&self) -> bool {
+    pub(crate) fn is_lost(&self) -> bool {
         self.result.as_ref().is_some_and(|result| result.place == Place::Lost)
     }
 
     /// Whether this attempt's result was accepted.
-    pub fn has_accepted(&self, attempt: AttemptId) -> bool {
+    pub(crate) fn has_accepted(&self, attempt: AttemptId) -> bool {
         self.result.as_ref().is_some_and(|result| result.attempt == attempt)
     }
 
@@ -115,7 +115,7 @@ impl TaskRecord {
     }
 
     /// Number of failures that count towards the task's maximum number of attempts.
-    pub fn charged(&self) -> usize {
+    pub(crate) fn charged(&self) -> usize {
         self.failed.iter().filter(|failed| failed.charged).count()
     }
 

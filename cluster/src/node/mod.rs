@@ -26,7 +26,7 @@ pub mod worker;
 
 pub use objects::with_retries;
 pub use outage::through_outage;
-pub use spec::{codec, compression, options as options_of};
+pub use spec::{codec, options as options_of};
 
 /// Prefix of the lines in a task's log that are notes for the job's user. `submit` prints these lines.
 pub const NOTE: &str = "job note: ";

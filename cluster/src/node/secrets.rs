@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::auth::Secret;
 
 /// Environment variable that lists the names of a job's secrets, separated by commas.
-pub const NAMES: &str = "GRISTMILL_SECRETS";
+pub(crate) const NAMES: &str = "GRISTMILL_SECRETS";
 /// Replacement for a masked value.
 const STARS: &str = "***";
 /// Ends a text that the engine has truncated.

@@ -31,7 +31,7 @@ pub fn options(spec: &JobSpec, memory: u64) -> Result<Options, String> {
 }
 
 /// Compression of the output's parts.
-pub fn compression(codec: Codec) -> Option<Compression> {
+pub(crate) fn compression(codec: Codec) -> Option<Compression> {
     match codec {
         Codec::Unspecified => None,
         Codec::Gzip => Some(Compression::Gzip),

@@ -151,7 +151,12 @@ pub enum Operation {
 ///
 /// # Errors
 /// Fails if a name is not valid.
-pub fn operations(decision: &Decision, way: Publish, call: &str, replaced: &Replaced) -> Result<Vec<Operation>, Error> {
+pub(crate) fn operations(
+    decision: &Decision,
+    way: Publish,
+    call: &str,
+    replaced: &Replaced,
+) -> Result<Vec<Operation>, Error> {
     match way {
         Publish::Rename => rename_operations(decision, call),
         Publish::Copy => copy_operations(decision, replaced),
@@ -283,7 +288,7 @@ pub async fn publish<S: Store>(store: &S, decision: &Decision, call: &str) -> Re
 ///
 /// # Errors
 /// Same as [`publish`].
-pub async fn publish_stepwise<S: Store>(
+pub(crate) async fn publish_stepwise<S: Store>(
     store: &S,
     decision: &Decision,
     call: &str,

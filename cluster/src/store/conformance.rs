@@ -1,15 +1,16 @@
 //! Tests that every store must pass. [`check`] takes an empty store, and panics at the first deviation from the
 //! expected behaviour. This module runs it on the stores of this crate. Network adapters run it in their own tests.
 
-use std::future::Future;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
 
 use super::{Error, Kind, Name, Publish, Store, list_all, read};
 
 /// Polls a future until it is ready. Only for futures that do no asynchronous I/O, such as those of the stores in this
 /// crate.
-pub fn block_on<T>(future: impl Future<Output = T>) -> T {
+#[cfg(test)]
+pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
+    use std::task::{Context, Poll, Waker};
+
     let mut future = std::pin::pin!(future);
     let mut context = Context::from_waker(Waker::noop());
     loop {

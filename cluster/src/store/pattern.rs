@@ -64,13 +64,13 @@ impl Pattern {
         &self.prefix
     }
 
-    pub fn is_glob(&self) -> bool {
+    pub(crate) fn is_glob(&self) -> bool {
         self.matcher.is_some()
     }
 
     /// Whether the pattern selects this object as input of a job. As with local files, a glob selects all objects below
     /// a folder that it matches, and names with a [hidden](Hidden) component below the prefix are skipped.
-    pub fn names_input(&self, name: &Name) -> bool {
+    pub(crate) fn names_input(&self, name: &Name) -> bool {
         self.selects(name, Hidden::Hadoop)
     }
 

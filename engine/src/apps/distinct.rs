@@ -9,7 +9,7 @@ use crate::row::Value as Cell;
 /// Prints the records sorted by their bytes. Lines that end in CR LF equal those that end in LF, and are printed with
 /// LF.
 #[derive(Clone, Debug, Default, clap::Args)]
-pub struct Distinct {
+pub(crate) struct Distinct {
     /// Print how often each record occurs, after the record and a TAB
     #[arg(long, short)]
     pub count: bool,

@@ -17,7 +17,7 @@ use crate::row::Value as Cell;
 /// Prints match, TAB, count; with --lines, the matching records in input order. The syntax is that of Rust's regex
 /// crate.
 #[derive(Clone, Debug, clap::Args)]
-pub struct Grep {
+pub(crate) struct Grep {
     /// Regular expression to search for
     pub pattern: String,
     /// Print matching records instead of counts; lines that end in CR LF are printed with LF

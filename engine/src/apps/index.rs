@@ -11,7 +11,7 @@ use crate::row::Value as Cell;
 /// A document is an input file. Prints word, TAB, and the names of its documents in order, separated by commas; commas,
 /// percent signs and control characters in names are written as %XX.
 #[derive(Clone, Debug, Default, clap::Args)]
-pub struct Index {
+pub(crate) struct Index {
     /// Print numbers instead of names of documents; the file _documents in the output lists the name of each number, so
     /// the output must be a folder (-o)
     #[arg(long)]

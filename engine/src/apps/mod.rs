@@ -11,14 +11,14 @@ mod text;
 mod top;
 mod wordcount;
 
-pub use distinct::Distinct;
-pub use grep::Grep;
-pub use index::Index;
-pub use reverse_links::ReverseLinks;
-pub use sort::Sort;
-pub use term_vector::TermVector;
+use distinct::Distinct;
+use grep::Grep;
+use index::Index;
+use reverse_links::ReverseLinks;
+use sort::Sort;
+use term_vector::TermVector;
 pub use text::Words;
-pub use top::TopWords;
+use top::TopWords;
 pub use wordcount::WordCount;
 
 use crate::registry::Entry;

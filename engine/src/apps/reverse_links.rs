@@ -17,7 +17,7 @@ use crate::row::Value as Cell;
 /// sources are written as %XX, as are control characters in targets. A link must lie within a record, which is by
 /// default a whole file (see --input-format).
 #[derive(Clone, Debug, clap::Args)]
-pub struct ReverseLinks {
+pub(crate) struct ReverseLinks {
     /// Read lines of source, TAB, target instead of HTML
     #[arg(long)]
     pub edges: bool,

@@ -13,7 +13,7 @@ use crate::row::Value as Cell;
 /// A document is an input file that is not empty. Prints its name, TAB, and word:count separated by spaces, the most
 /// frequent first. Commas, percent signs and control characters in names are written as %XX.
 #[derive(Clone, Debug, clap::Args)]
-pub struct TermVector {
+pub(crate) struct TermVector {
     /// Number of words for each document
     #[arg(long, short = 'n', default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
     pub terms: u32,

@@ -9,7 +9,7 @@ use crate::job::{AppJob, Job};
 ///
 /// Prints word, TAB, count, the most frequent first; equally frequent words are sorted by their bytes.
 #[derive(Clone, Debug, clap::Args)]
-pub struct TopWords {
+pub(crate) struct TopWords {
     /// Number of words to print
     #[arg(long, short, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     pub k: u32,

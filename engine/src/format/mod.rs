@@ -1,4 +1,4 @@
-//! The formats that cut inputs into records, and the [`chunk`] of records that an app maps. [`words`] finds the words
+//! The formats that cut inputs into records, and the [`chunk`] of records that an app maps. `words` finds the words
 //! in a chunk, `warnings` collects signs of a misread input, and [`records`] is the format of results between steps.
 //!
 //! A record belongs to the chunk that holds its first byte. Finding a chunk's boundaries needs only the bytes around
@@ -17,7 +17,7 @@ pub mod records;
 pub(crate) mod separators;
 pub(crate) mod warnings;
 pub(crate) mod window;
-pub mod words;
+pub(crate) mod words;
 pub(crate) mod xml;
 
 use std::fmt;

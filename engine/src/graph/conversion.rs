@@ -49,7 +49,7 @@ impl Graph {
     }
 
     /// The graph without its conversion.
-    pub fn without_conversion(&self) -> Cow<'_, Self> {
+    pub(crate) fn without_conversion(&self) -> Cow<'_, Self> {
         match self.conversion() {
             Some(_) => Cow::Owned(Self { inputs: self.inputs.clone(), steps: self.own_steps().to_vec() }),
             None => Cow::Borrowed(self),

@@ -24,11 +24,11 @@ pub use progress::{Call, Outcome, Progress, StepReport};
 use crate::format::Format;
 
 /// Maximum number of steps of a job.
-pub const MAX_STEPS: usize = 256;
+pub(crate) const MAX_STEPS: usize = 256;
 /// Maximum number of sources of a step.
-pub const MAX_SOURCES: usize = 16;
+pub(crate) const MAX_SOURCES: usize = 16;
 /// Maximum number of rounds of a repeated step.
-pub const MAX_ROUNDS: u64 = 10_000;
+pub(crate) const MAX_ROUNDS: u64 = 10_000;
 /// Longest name of a step or an input, in bytes.
 const LONGEST_NAME: usize = 64;
 

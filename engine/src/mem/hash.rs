@@ -5,7 +5,7 @@
 //! that gets such keys switches to a random `Seed`, and then uses the stable hash only to choose the partition.
 
 /// Version of the stable hash, as written to manifests. Any change of the function needs a new version.
-pub const HASH_VERSION: u32 = 1;
+pub(crate) const HASH_VERSION: u32 = 1;
 
 /// A hash seed: two words, which are mixed into the two halves of a key's block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

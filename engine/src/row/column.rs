@@ -65,7 +65,7 @@ impl<'v> Column<'v> {
 
     /// Calls `visit` with the cell of a row.
     #[inline(always)]
-    pub fn with_cell<T>(&self, row: usize, visit: impl FnOnce(&Value<'v>) -> T) -> T {
+    pub(crate) fn with_cell<T>(&self, row: usize, visit: impl FnOnce(&Value<'v>) -> T) -> T {
         // These values own nothing, which the compiler cannot always prove.
         match self {
             Self::Ints(ints) => visit(&ManuallyDrop::new(Value::Int(ints[row].into()))),

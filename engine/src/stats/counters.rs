@@ -12,7 +12,7 @@ use crate::sizes::{Size, grouped};
 /// Maximum number of counters in a job.
 pub const MAX_COUNTERS: usize = 5_000;
 /// Maximum length of a counter's name, in bytes.
-pub const MAX_NAME_BYTES: usize = 1 << 10;
+pub(crate) const MAX_NAME_BYTES: usize = 1 << 10;
 /// Maximum length of all names together, in bytes of JSON.
 pub const MAX_NAMES_BYTES: usize = 256 << 10;
 

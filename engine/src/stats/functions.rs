@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::sizes::{counted, grouped};
 
 /// Maximum functions of a job. Beyond that, those with the least time are dropped.
-pub const MAX_FUNCTIONS: usize = 32;
+pub(crate) const MAX_FUNCTIONS: usize = 32;
 /// Maximum source lines, and maximum kinds of errors, that are kept for a function.
 const MAX_DETAILS: usize = 3;
 /// Maximum bytes of the name of a function, a line or a kind of error.

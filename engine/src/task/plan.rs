@@ -18,7 +18,7 @@ pub const TASK_BYTES: u64 = 64 << 20;
 /// Maximum number of map tasks of a job. If the input would need more tasks, each task gets more input instead.
 pub const MAX_TASKS: u64 = 20_000;
 /// Maximum number of ranges of one task. Bounds the size of the message from master to worker.
-pub const MAX_RANGES: usize = 4096;
+pub(crate) const MAX_RANGES: usize = 4096;
 /// When small files are grouped into shared tasks, at least this many map tasks are kept, so that slow code still runs
 /// on many slots.
 const MIN_SHARED_TASKS: usize = 256;

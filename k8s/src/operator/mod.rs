@@ -39,7 +39,7 @@ use status::LinkedJob;
 /// Finalizer that delays the deletion of an object until its job is cancelled.
 pub const FINALIZER: &str = "gristmill.dev/cancel";
 /// Field manager for server-side apply, and reporting controller of events.
-pub const FIELD_MANAGER: &str = "gristmill-operator";
+pub(crate) const FIELD_MANAGER: &str = "gristmill-operator";
 
 /// Maximum number of objects that are reconciled at the same time.
 const MAX_CONCURRENT: u16 = 16;

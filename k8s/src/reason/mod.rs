@@ -27,7 +27,7 @@ const MAX_TEXT_BYTES: usize = 256;
 const OUT_OF_MEMORY: &str = gristmill_cluster::control::pools::decide::OUT_OF_MEMORY;
 
 /// Builds a one-line `Reason`. Truncates the word to 64 bytes and the text to 256.
-pub fn reason(word: &str, text: &str) -> Reason {
+pub(crate) fn reason(word: &str, text: &str) -> Reason {
     Reason { word: cut(&line(word), MAX_WORD_BYTES), text: cut(&line(text), MAX_TEXT_BYTES) }
 }
 
@@ -37,7 +37,7 @@ pub(crate) fn cut(text: &str, bytes: usize) -> String {
 }
 
 /// A pod's phase, whether it is about to be deleted, and the reason for its state.
-pub fn standing(pod: &Pod) -> (Phase, bool, Option<Reason>) {
+pub(crate) fn standing(pod: &Pod) -> (Phase, bool, Option<Reason>) {
     let empty = PodStatus::default();
     let status = pod.status.as_ref().unwrap_or(&empty);
     let phase = phase(status);

@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 /// Largest value of a [`Kv`], in bytes. sled moves pages beyond about 128 KiB into blob files, which it never syncs. A
 /// leaf holds at most 17 values, so with values of at most 4 KiB no page reaches that size.
-pub const MAX_VALUE_BYTES: usize = 4096;
+pub(crate) const MAX_VALUE_BYTES: usize = 4096;
 
 /// A failed disk operation, with the path or store. The cause is in `source`.
 #[derive(Debug, Clone)]
@@ -59,7 +59,7 @@ impl std::error::Error for Error {
 /// One change to a [`Kv`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Op {
-    /// Sets `key` to `value`, which has at most [`MAX_VALUE_BYTES`].
+    /// Sets `key` to `value`, which has at most `MAX_VALUE_BYTES`.
     Put { key: Vec<u8>, value: Vec<u8> },
     /// Removes `key`. Does nothing if it does not exist.
     Delete { key: Vec<u8> },
@@ -98,7 +98,7 @@ pub trait Kv: Clone + Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// If the disk fails, or a value is longer than [`MAX_VALUE_BYTES`].
+    /// If the disk fails, or a value is longer than `MAX_VALUE_BYTES`.
     fn write(&self, batch: Batch) -> impl Future<Output = Result<(), Error>> + Send + 'static + use<Self>;
 
     /// Makes all earlier batches survive a power loss.
@@ -210,7 +210,7 @@ pub trait Files: Clone + Send + Sync + 'static {
     fn close(&self) -> impl Future<Output = ()> + Send + 'static + use<Self>;
 }
 
-/// Rejects a batch with a value longer than [`MAX_VALUE_BYTES`].
+/// Rejects a batch with a value longer than `MAX_VALUE_BYTES`.
 pub(crate) fn check_values(batch: &Batch, place: &dyn fmt::Display) -> Result<(), Error> {
     for op in &batch.ops {
         if let Op::Put { value, .. } = op

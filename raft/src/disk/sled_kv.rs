@@ -4,7 +4,7 @@
 //! power loss, so a barrier adds `fdatasync` on the database file. Large pages go to blob files that are never synced,
 //! so values are short and `blobs/` must stay empty. The background flusher is off. The file never shrinks, so
 //! [`Kv::rebuild`] writes a new one (see the module `generation`). sled may panic or silently drop corrupt data at
-//! open: the log's own checks ([`crate::log`]) and [`crate::verify`] detect that.
+//! open: the log's own checks (`log`) and [`crate::verify`] detect that.
 
 use std::fs::{self, File, OpenOptions};
 use std::future::Future;

@@ -57,7 +57,7 @@ impl<E: Env, S: StateMachine> Node<E, S> {
     ///
     /// The errors of [`Node::add_member`]; [`Error::NotLeader`] also if leadership is lost meanwhile. In this case,
     /// repeat the call.
-    pub async fn add_learner(&self, peer: &Peer) -> Result<(), Error> {
+    pub(crate) async fn add_learner(&self, peer: &Peer) -> Result<(), Error> {
         let member = Member { address: peer.address.clone() };
         let known = self.member(peer.id);
         let added = if known.as_ref().is_some_and(|known| *known != member) {

@@ -1,6 +1,6 @@
 //! The calls that a node serves.
 //!
-//! Each call passes `guard`, which checks the caller, and reaches one of the gRPC [`services`]. `http` offers the same
+//! Each call passes `guard`, which checks the caller, and reaches one of the gRPC `services`. `http` offers the same
 //! calls as JSON. Health checks (`health`) need no login.
 
 pub mod admin;
@@ -11,6 +11,6 @@ pub(crate) mod guard;
 pub(crate) mod health;
 pub(crate) mod http;
 pub(crate) mod masters;
-pub mod services;
+pub(crate) mod services;
 #[cfg(feature = "objects")]
 pub mod token_review;

@@ -50,7 +50,7 @@ fn unusable(path: &Path) -> impl FnOnce(io::Error) -> Error {
 ///
 /// # Errors
 /// [`Error::Unusable`].
-pub fn make(path: &Path) -> Result<(), Error> {
+pub(crate) fn make(path: &Path) -> Result<(), Error> {
     private::create_folder(path).map_err(unusable(path))
 }
 
@@ -87,7 +87,7 @@ pub(super) fn close_store(store: &Path) -> Result<(), Error> {
 ///
 /// # Errors
 /// [`Error::Unusable`].
-pub fn make_private(path: &Path) -> Result<(), Error> {
+pub(crate) fn make_private(path: &Path) -> Result<(), Error> {
     make(path)?;
     fs::set_permissions(path, fs::Permissions::from_mode(0o700)).map_err(unusable(path))
 }
@@ -96,7 +96,7 @@ pub fn make_private(path: &Path) -> Result<(), Error> {
 ///
 /// # Errors
 /// [`Error::Unusable`].
-pub fn clear(path: &Path) -> Result<(), Error> {
+pub(crate) fn clear(path: &Path) -> Result<(), Error> {
     gristmill_engine::scratch::remove_folder(path).map_err(unusable(path))
 }
 
@@ -104,7 +104,7 @@ pub fn clear(path: &Path) -> Result<(), Error> {
 ///
 /// # Errors
 /// [`Error::Taken`] while another process holds the lock.
-pub fn lock(data: &Path) -> Result<File, Error> {
+pub(crate) fn lock(data: &Path) -> Result<File, Error> {
     let path = data.join(LOCK);
     let file = File::options().create(true).truncate(false).write(true).mode(private::FILE).open(&path);
     let file = file.map_err(unusable(&path))?;
@@ -145,7 +145,7 @@ impl Stage {
 ///
 /// # Errors
 /// The file cannot be read, or has unexpected content.
-pub fn cluster(data: &Path) -> Result<Option<(u64, Stage)>, Error> {
+pub(crate) fn cluster(data: &Path) -> Result<Option<(u64, Stage)>, Error> {
     let path = data.join(CLUSTER);
     match fs::read_to_string(&path) {
         Ok(text) => parse(&text).map(Some).ok_or_else(|| {
@@ -170,7 +170,7 @@ fn parse(text: &str) -> Option<(u64, Stage)> {
 ///
 /// # Errors
 /// The file cannot be written.
-pub fn record_membership(data: &Path, cluster: u64, stage: Stage) -> Result<(), Error> {
+pub(crate) fn record_membership(data: &Path, cluster: u64, stage: Stage) -> Result<(), Error> {
     write(data, CLUSTER, &format!("{cluster:016x} {}\n", stage.word()))
 }
 
@@ -178,7 +178,7 @@ pub fn record_membership(data: &Path, cluster: u64, stage: Stage) -> Result<(), 
 ///
 /// # Errors
 /// The file cannot be read or written, or has unexpected content.
-pub fn worker(data: &Path) -> Result<u64, Error> {
+pub(crate) fn worker(data: &Path) -> Result<u64, Error> {
     let path = data.join(WORKER);
     match fs::read_to_string(&path) {
         Ok(text) => u64::from_str_radix(text.trim(), 16).map_err(|_| {

@@ -4,12 +4,12 @@
 //! asked to stop. Before a worker exits, it uploads its segments to the store.
 
 mod admin_password;
-pub mod folder;
+pub(crate) mod folder;
 mod form_cluster;
 mod master;
 mod membership;
 mod process;
-pub mod restore;
+pub(crate) mod restore;
 
 use std::collections::BTreeMap;
 use std::future::Future;

@@ -22,7 +22,7 @@ use gristmill_proto::v1::job_error::Reason;
 use prometheus::{HistogramVec, IntCounterVec, Registry};
 
 pub(super) use page::Page;
-pub use sync::Synced;
+pub(crate) use sync::Synced;
 pub use table::enum_label;
 
 /// Path of the metrics page.

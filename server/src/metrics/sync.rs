@@ -11,7 +11,7 @@ type SyncObserver = Arc<dyn Fn(Duration) + Send + Sync>;
 
 /// A database that can report how long its syncs take.
 #[derive(Clone)]
-pub struct Synced<K> {
+pub(crate) struct Synced<K> {
     kv: K,
     report: Option<SyncObserver>,
 }
@@ -19,7 +19,7 @@ pub struct Synced<K> {
 impl<K> Synced<K> {
     /// Reports the duration of each sync to `report`.
     #[must_use]
-    pub fn on_sync(self, report: impl Fn(Duration) + Send + Sync + 'static) -> Self {
+    pub(crate) fn on_sync(self, report: impl Fn(Duration) + Send + Sync + 'static) -> Self {
         Self { report: Some(Arc::new(report)), ..self }
     }
 }

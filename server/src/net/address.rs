@@ -26,7 +26,7 @@ pub enum Error {
 /// # Errors
 ///
 /// [`Error::Wildcard`] if the result is a wildcard address; [`Error::Form`] if `configured` is malformed.
-pub fn advertised(configured: Option<&str>, listens: SocketAddr) -> Result<String, Error> {
+pub(crate) fn advertised(configured: Option<&str>, listens: SocketAddr) -> Result<String, Error> {
     let Some(configured) = configured else {
         if listens.ip().is_unspecified() {
             return Err(Error::Wildcard(listens.to_string()));
@@ -48,7 +48,7 @@ pub fn advertised(configured: Option<&str>, listens: SocketAddr) -> Result<Strin
 /// # Errors
 ///
 /// [`Error::Form`] or [`Error::Plain`].
-pub fn check_plain(address: &str, insecure: bool) -> Result<(), Error> {
+pub(crate) fn check_plain(address: &str, insecure: bool) -> Result<(), Error> {
     let malformed = || Error::Form(address.to_string());
     let (host, port) = address.rsplit_once(':').ok_or_else(malformed)?;
     port.parse::<u16>().map_err(|_| malformed())?;

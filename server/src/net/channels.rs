@@ -20,7 +20,7 @@ use crate::tls::roles::Roles;
 
 /// Maximum number of addresses with open connections. Beyond that, the least recently used address is evicted. Its
 /// connections close once their calls have finished.
-pub const MAX_ADDRESSES: usize = 256;
+pub(crate) const MAX_ADDRESSES: usize = 256;
 
 /// The kind of traffic on a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,7 +47,7 @@ struct Pairs {
 }
 
 /// Connections to other nodes. Clones share them. Pass a channel to a generated gRPC client, and the future of each call to
-/// [`super::grpc_status::within`].
+/// `grpc_status::within`.
 #[derive(Clone)]
 pub struct Channels {
     connector: Connector,

@@ -52,7 +52,10 @@ pub(crate) fn deadline(headers: &HeaderMap) -> Option<Duration> {
 /// # Errors
 ///
 /// The error that [`outcome`] returns, or [`Error::Unknown`] at the deadline.
-pub async fn within<T>(within: Duration, call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, Error> {
+pub(crate) async fn within<T>(
+    within: Duration,
+    call: impl Future<Output = Result<Response<T>, Status>>,
+) -> Result<T, Error> {
     match timeout(within, call).await {
         Ok(answer) => answer.map(Response::into_inner).map_err(|status| outcome(&status)),
         Err(_) => Err(Error::Unknown(format!("no answer within {within:?}"))),
@@ -86,7 +89,7 @@ pub fn outcome(status: &Status) -> Error {
 }
 
 /// Converts an error to the status that the caller gets: the reverse of [`outcome`].
-pub fn status(error: Error) -> Status {
+pub(crate) fn status(error: Error) -> Status {
     match error {
         Error::Refused(why) => Status::failed_precondition(why),
         // Never pass on `NotSent`. It refers to an onward request; the caller's own request did reach this node.
@@ -149,7 +152,7 @@ pub fn not_leader(leader: Option<&str>) -> Status {
 }
 
 /// The reverse of [`not_leader`]: `None` for any other status, `Some(None)` if the leader is not known.
-pub fn leader_redirect(status: &Status) -> Option<Option<String>> {
+pub(crate) fn leader_redirect(status: &Status) -> Option<Option<String>> {
     if status.code() != Code::Aborted {
         return None;
     }

@@ -25,7 +25,7 @@ pub struct Peers {
 }
 
 /// Creates the service for a node.
-pub fn service(node: impl Service) -> PeerServer<Peers> {
+pub(crate) fn service(node: impl Service) -> PeerServer<Peers> {
     let service = PeerServer::new(Peers { node: Arc::new(node) });
     service.max_decoding_message_size(MAX_FRAME_BYTES).max_encoding_message_size(MAX_FRAME_BYTES)
 }

@@ -31,13 +31,13 @@ const SLOWEST_BYTES_A_SECOND: u64 = 4 << 20;
 
 /// Sends messages to other nodes over gRPC.
 #[derive(Clone)]
-pub struct Transport {
+pub(crate) struct Transport {
     channels: Channels,
 }
 
 impl Transport {
     /// Creates a transport over these connections.
-    pub fn new(channels: Channels) -> Self {
+    pub(crate) fn new(channels: Channels) -> Self {
         Self { channels }
     }
 

@@ -161,7 +161,7 @@ impl Plain {
 
 /// Proven identity of a connection's peer.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct PeerIdentity {
+pub(crate) struct PeerIdentity {
     /// Whether the connection is TLS.
     pub tls: bool,
     /// Whether the peer presented a certificate. If so, the handshake has verified that the cluster's authority signed

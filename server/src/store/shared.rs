@@ -108,7 +108,7 @@ impl Shared {
     /// # Errors
     /// A bucket's configuration is invalid, the bucket is given twice, or it overlaps with the store. An overlap would
     /// bypass the store's access rights.
-    pub async fn attach(self, buckets: &[Attach]) -> Result<Self, Error> {
+    pub(crate) async fn attach(self, buckets: &[Attach]) -> Result<Self, Error> {
         let mut attached = Vec::<Attached>::new();
         let mut clients = Vec::new();
         for bucket in buckets {
@@ -157,7 +157,7 @@ impl Shared {
 
     /// Reports each call to the store to `report`.
     #[must_use]
-    pub fn on_call(self, report: impl Fn(&'static str, Duration, Option<Kind>) + Send + Sync + 'static) -> Self {
+    pub(crate) fn on_call(self, report: impl Fn(&'static str, Duration, Option<Kind>) + Send + Sync + 'static) -> Self {
         Self { report: Some(Arc::new(report)), ..self }
     }
 

@@ -1,6 +1,6 @@
 //! TLS for incoming and outgoing connections, from PEM files that may change while a node runs.
 //!
-//! Clones of a [`Tls`] share one configuration. Once [`Tls::renew`] has loaded new files, every new handshake uses them.
+//! Clones of a [`Tls`] share one configuration. Once `Tls::renew` has loaded new files, every new handshake uses them.
 //! Open connections keep the old certificates.
 //!
 //! [`authority`] creates certificates, [`roles`] and [`x509`] read them, and `renew` watches their files.
@@ -134,7 +134,7 @@ impl Tls {
     ///
     /// The file that cannot be used, and why. The old configuration stays in use, and the files are loaded again only after
     /// they change.
-    pub fn renew(&self) -> Option<Result<(), Error>> {
+    pub(crate) fn renew(&self) -> Option<Result<(), Error>> {
         let shared = &self.0;
         let mut seen = shared.seen.lock().unwrap_or_else(PoisonError::into_inner);
         let found = shared.files.digest();

@@ -50,21 +50,13 @@ impl Roles {
         roles
     }
 
-    pub fn has_master(self) -> bool {
-        self.master
-    }
-
-    pub fn has_worker(self) -> bool {
-        self.worker
-    }
-
     /// Whether these roles include at least one role of `wanted`.
-    pub fn has_any(self, wanted: Self) -> bool {
+    pub(crate) fn has_any(self, wanted: Self) -> bool {
         (self.master && wanted.master) || (self.worker && wanted.worker)
     }
 
     /// The roles of `wanted` that `self` does not include.
-    pub fn lacks(self, wanted: Self) -> Self {
+    pub(crate) fn lacks(self, wanted: Self) -> Self {
         Self { master: wanted.master && !self.master, worker: wanted.worker && !self.worker }
     }
 

@@ -5,7 +5,8 @@
 //! `remaining` word a job's name, its result and its remaining time, for the pages and the command line alike.
 
 pub mod names;
-pub mod rates;
+#[cfg(feature = "ui")]
+pub(crate) mod rates;
 pub mod records;
 pub mod remaining;
 pub mod report;
@@ -79,7 +80,7 @@ pub struct Attempt {
 
 impl Attempt {
     /// How long the attempt ran. `None` while it is running, or if its start is not known.
-    pub fn took_ms(&self) -> Option<u64> {
+    pub(crate) fn took_ms(&self) -> Option<u64> {
         if self.given_ms == 0 || self.ended_ms == 0 {
             return None;
         }
@@ -87,7 +88,7 @@ impl Attempt {
     }
 
     /// The task's display name, such as "map 12".
-    pub fn task_name(&self) -> String {
+    pub(crate) fn task_name(&self) -> String {
         match self.stage {
             Stage::Survey => "survey".into(),
             stage => format!("{} {}", stage.name(), self.task),
@@ -126,7 +127,7 @@ impl Trace {
     }
 
     /// Records more events, some of which may be known already. Returns the indices of new and changed attempts.
-    pub fn record_events(&mut self, events: &[api::JobEvent]) -> Vec<u32> {
+    pub(crate) fn record_events(&mut self, events: &[api::JobEvent]) -> Vec<u32> {
         let mut changed = Vec::new();
         for event in events {
             if event.kind() == Kind::Gone {
@@ -237,17 +238,18 @@ impl Trace {
         &self.workers
     }
 
-    pub fn worker_of(&self, attempt: &Attempt) -> &str {
+    pub(crate) fn worker_of(&self, attempt: &Attempt) -> &str {
         self.workers.get(attempt.worker as usize).map_or("", String::as_str)
     }
 
     /// The newest 100 events about lost attempts and about the job as a whole, oldest first.
-    pub fn incidents(&self) -> impl DoubleEndedIterator<Item = &api::JobEvent> {
+    #[cfg(feature = "ui")]
+    pub(crate) fn incidents(&self) -> impl DoubleEndedIterator<Item = &api::JobEvent> {
         self.incidents.iter()
     }
 
     /// Time of the newest known event.
-    pub fn latest_ms(&self) -> u64 {
+    pub(crate) fn latest_ms(&self) -> u64 {
         self.latest_ms
     }
 

@@ -10,7 +10,7 @@ const STEPS: usize = 120;
 
 /// Throughput curves, in bytes per second. Each has one value per time step, starting at `from_ms`.
 #[derive(Debug, Default, PartialEq)]
-pub struct Rates {
+pub(crate) struct Rates {
     pub from_ms: u64,
     /// Length of a step in milliseconds. 0 if nothing is known yet.
     pub step_ms: f64,
@@ -21,7 +21,7 @@ pub struct Rates {
 
 impl Rates {
     /// Computes the rates between two times, in milliseconds since 1970. `reduces` says whether the job has reducers.
-    pub fn of(trace: &Trace, (from_ms, to_ms): (u64, u64), reduces: bool) -> Self {
+    pub(crate) fn of(trace: &Trace, (from_ms, to_ms): (u64, u64), reduces: bool) -> Self {
         let span = to_ms.saturating_sub(from_ms);
         if span == 0 {
             return Self { from_ms, ..Self::default() };

@@ -11,7 +11,7 @@ use gristmill_proto::v1 as api;
 use super::names::Caption;
 
 /// Whether this name lies in the folder where a Python program keeps its lists, caches and results.
-pub fn is_temporary(name: &str) -> bool {
+pub(crate) fn is_temporary(name: &str) -> bool {
     name.starts_with(SESSIONS) || name.contains(&format!("/{SESSIONS}"))
 }
 
@@ -37,7 +37,7 @@ pub fn result_records(job: &api::JobStatus) -> Option<u64> {
 }
 
 /// The size of a job's result, such as "3 records, 102 bytes".
-pub fn result_text(job: &api::JobStatus) -> String {
+pub(crate) fn result_text(job: &api::JobStatus) -> String {
     let size = Size(job.output_bytes);
     match result_records(job) {
         Some(count) if job.counters.contains_key(COUNTED_RECORDS) => format!("{} counted", counted(count, "record")),

@@ -42,7 +42,7 @@ const MESSAGE_SLACK_BYTES: usize = 1024;
 
 /// The environment of one node. Clones share it.
 #[derive(Clone)]
-pub struct World(Arc<Inner>);
+pub(crate) struct World(Arc<Inner>);
 
 struct Inner {
     net: Grpcs,
@@ -61,7 +61,7 @@ struct Inner {
 
 impl World {
     /// Creates the environment of a node with this many slots, and threads per task.
-    pub fn new(
+    pub(crate) fn new(
         channels: Channels,
         store: Shared,
         scratch: Arc<dyn Scratch>,
@@ -199,7 +199,7 @@ impl MasterEnv for World {
 
 /// Calls other nodes over gRPC.
 #[derive(Clone)]
-pub struct Grpcs {
+pub(crate) struct Grpcs {
     masters: Channels,
     workers: Channels,
     store: Shared,

@@ -41,7 +41,7 @@ pub fn broken_invariants(outcome: &Outcome) -> Vec<u8> {
 }
 
 impl Case {
-    /// Generates the case of a seed: see [`tree`].
+    /// Generates the case of a seed: see `tree`.
     pub fn from_seed(seed: u64, swarm: bool, large: bool) -> Self {
         let plan = tree(seed, swarm, large).current();
         Self { about: String::new(), seed, swarm, large, invariants: Vec::new(), plan }

@@ -21,7 +21,7 @@ const OF_PROPOSALS: [Mishap; 2] = [Crash, NewLeader];
 
 /// The database or the files of a master.
 #[derive(Clone)]
-pub struct Numbered<D>(pub(super) D);
+pub(crate) struct Numbered<D>(pub(super) D);
 
 /// Numbers an operation if the log is covered.
 fn reach(mishaps: &[Mishap], describe: impl FnOnce() -> String) -> Option<Mishap> {

@@ -83,7 +83,7 @@ type Observer = Arc<dyn Fn(&Observation) + Send + Sync>;
 
 /// The simulated network. Clones share it.
 #[derive(Clone)]
-pub struct Network(Arc<Mutex<Links>>);
+pub(crate) struct Network(Arc<Mutex<Links>>);
 
 /// Why a request has no answer.
 enum Lost {

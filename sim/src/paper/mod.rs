@@ -16,7 +16,8 @@ use std::path::Path;
 use std::time::Instant;
 
 pub use estimate::{PlannedJob, estimate, size};
-pub use model::{Kill, Machines, Rates, RunResult, TASK_SECONDS, Work, run};
+use model::TASK_SECONDS;
+pub use model::{Kill, Machines, Rates, RunResult, Work, run};
 
 /// Megabytes of input: 10^10 records of 100 bytes.
 const INPUT: f64 = 1e6;
@@ -51,7 +52,7 @@ pub const MACHINES: Machines = Machines {
 
 /// One of the paper's runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Experiment {
+pub(crate) enum Experiment {
     /// Section 5.2, Figure 2.
     Grep,
     /// Section 5.3, Figure 3 (a).
@@ -63,10 +64,10 @@ pub enum Experiment {
 }
 
 impl Experiment {
-    pub const ALL: [Self; 4] = [Self::Grep, Self::Sort, Self::NoBackups, Self::Killed];
+    pub(crate) const ALL: [Self; 4] = [Self::Grep, Self::Sort, Self::NoBackups, Self::Killed];
 
     /// File name of the experiment's figure, without the extension.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Grep => "figure-2-grep",
             Self::Sort => "figure-3a-sort",
@@ -76,7 +77,7 @@ impl Experiment {
     }
 
     /// Running time in the paper, in seconds.
-    pub fn published(self) -> f64 {
+    pub(crate) fn published(self) -> f64 {
         match self {
             Self::Grep => 150.0,
             Self::Sort => 891.0,
@@ -86,7 +87,7 @@ impl Experiment {
     }
 
     /// Whether parameters were fitted to this run.
-    pub fn is_calibrated(self) -> bool {
+    pub(crate) fn is_calibrated(self) -> bool {
         matches!(self, Self::Grep | Self::Sort)
     }
 
@@ -101,7 +102,7 @@ impl Experiment {
     }
 
     /// Runs the experiment. [`Self::Killed`] kills workers after `killed_at` seconds; the others ignore it.
-    pub fn run(self, machines: &Machines, killed_at: f64, seed: u64) -> RunResult {
+    pub(crate) fn run(self, machines: &Machines, killed_at: f64, seed: u64) -> RunResult {
         let kill = (self == Self::Killed).then_some(Kill { at: killed_at, workers: KILLED });
         run(machines, &self.work(), kill, seed)
     }

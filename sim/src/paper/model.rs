@@ -61,7 +61,7 @@ pub struct Machines {
     pub start: f64,
     /// Seconds between the start of the first worker and the start of the last.
     pub ramp: f64,
-    /// Fixed cost of a task, in seconds. The costs of a segment and of a request scale with it: see [`Work::overhead`].
+    /// Fixed cost of a task, in seconds. The costs of a segment and of a request scale with it: see `Work::overhead`.
     pub task: f64,
     /// Standard deviation of the logarithm of the machines' speed.
     pub spread: f64,
@@ -91,13 +91,13 @@ pub struct Work {
 /// Fixed CPU cost of a task, in seconds. `SEGMENT_SECONDS` is the cost of a segment (sender and receiver together), and
 /// `REQUEST_SECONDS` that of a reducer's fetch request. `PAPER.md` derives the first two from benchmarks; the third is
 /// an assumption.
-pub const TASK_SECONDS: f64 = 0.005;
+pub(crate) const TASK_SECONDS: f64 = 0.005;
 const SEGMENT_SECONDS: f64 = 0.000_025;
 const REQUEST_SECONDS: f64 = 0.001;
 
 impl Work {
     /// The fixed overhead of a map task and of a reduce task, in seconds. It excludes the time for processing data.
-    pub fn overhead(&self, machines: &Machines) -> (f64, f64) {
+    pub(crate) fn overhead(&self, machines: &Machines) -> (f64, f64) {
         let segment_seconds = f64::from(self.maps) * SEGMENT_SECONDS;
         let request_seconds = f64::from(self.maps.min(machines.count)) * REQUEST_SECONDS;
         let fetches = segment_seconds + request_seconds;

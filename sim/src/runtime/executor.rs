@@ -297,7 +297,7 @@ pub(crate) fn panic_message(panic: &(dyn Any + Send)) -> String {
 }
 
 /// Node of the current task.
-pub fn here() -> NodeId {
+pub(crate) fn here() -> NodeId {
     with(|e| e.here)
 }
 
@@ -307,7 +307,7 @@ pub fn now() -> Duration {
 }
 
 /// Adds a human-readable event to the trace.
-pub fn record(what: impl Into<String>) {
+pub(crate) fn record(what: impl Into<String>) {
     let what = what.into();
     with(|e| e.trace.event(e.now, e.here, what));
 }
@@ -323,7 +323,7 @@ pub(crate) fn mix(bytes: &[u8]) {
 }
 
 /// Runs `f` in the context of `node`.
-pub fn in_node<R>(node: NodeId, f: impl FnOnce() -> R) -> R {
+pub(crate) fn in_node<R>(node: NodeId, f: impl FnOnce() -> R) -> R {
     struct RestoreNode(NodeId);
     impl Drop for RestoreNode {
         fn drop(&mut self) {
@@ -412,7 +412,7 @@ pub(crate) fn set_drift(node: NodeId, millionths: i32) {
 
 /// Result of a simulation.
 #[derive(Debug, Clone)]
-pub struct Ended {
+pub(crate) struct Ended {
     /// Hash of everything that happened.
     pub hash: u64,
     /// Simulated time that passed.
@@ -428,14 +428,14 @@ pub struct Ended {
 }
 
 /// The simulation on this thread. A thread has at most one at a time.
-pub struct Simulation(());
+pub(crate) struct Simulation(());
 
 impl Simulation {
     /// Starts a simulation.
     ///
     /// # Panics
     /// If this thread already has one.
-    pub fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64) -> Self {
         let number = NUMBER.get() + 1;
         NUMBER.set(number);
         EXECUTOR.with(|executor| {
@@ -449,7 +449,7 @@ impl Simulation {
     ///
     /// # Panics
     /// If `main` is not done, all tasks wait, and no timer is left.
-    pub fn block_on<T>(&self, main: impl Future<Output = T>) -> T {
+    pub(crate) fn block_on<T>(&self, main: impl Future<Output = T>) -> T {
         struct MainWaker(AtomicBool);
         impl Wake for MainWaker {
             fn wake(self: Arc<Self>) {
@@ -473,7 +473,7 @@ impl Simulation {
     }
 
     /// Result so far.
-    pub fn ended(&self) -> Ended {
+    pub(crate) fn ended(&self) -> Ended {
         with(|e| Ended {
             hash: e.trace.hash(),
             time: e.now,

@@ -1,6 +1,6 @@
 //! The runtime of a simulated cluster: one thread, virtual time, and a seeded choice among ready tasks.
 //!
-//! Every task belongs to a [`NodeId`], and so do the tasks that it spawns. A node can be killed (its tasks are
+//! Every task belongs to a `NodeId`, and so do the tasks that it spawns. A node can be killed (its tasks are
 //! dropped), paused (its tasks are not polled) and given a clock that runs faster or slower than true time. Node 0 is
 //! the world outside the cluster: its clock is true and it never dies.
 //!
@@ -26,22 +26,23 @@ use openraft_rt_tokio::{TokioMpsc, TokioMutex, TokioOneshot};
 use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 
-pub use executor::{Ended, Simulation, here, in_node, now, record};
+pub use executor::now;
+pub(crate) use executor::{Ended, Simulation, here, in_node, record};
 pub(crate) use executor::{
     boots, is_alive, kill, mix, panic_message, pause, resume, revive, set_drift, sometimes, tasks_of,
 };
-pub use sleep::{Elapsed, Sleep, Timeout};
+pub(crate) use sleep::{Elapsed, Sleep, Timeout};
 
 /// A simulated node. 0 is the world outside the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct NodeId(pub u32);
+pub(crate) struct NodeId(pub u32);
 
 /// The world outside the cluster.
-pub const OUTSIDE: NodeId = NodeId(0);
+pub(crate) const OUTSIDE: NodeId = NodeId(0);
 
 /// A reading of one node's monotonic clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Instant(Duration);
+pub(crate) struct Instant(Duration);
 
 /// Initial reading of every clock. It is not 0, so that code may subtract a duration from an early instant.
 const INITIAL_CLOCK: Duration = Duration::from_secs(1 << 20);
@@ -105,11 +106,11 @@ impl std::ops::SubAssign<Duration> for Instant {
 
 /// The simulated runtime, for openraft and for the nodes.
 #[derive(Debug)]
-pub struct SimRuntime(());
+pub(crate) struct SimRuntime(());
 
 /// Why a task has no result.
 #[derive(Debug, thiserror::Error)]
-pub enum JoinError {
+pub(crate) enum JoinError {
     #[error("the task panicked")]
     Panicked(Box<dyn Any + Send>),
     /// Its node was killed.
@@ -118,7 +119,7 @@ pub enum JoinError {
 }
 
 /// Waits for a task's result.
-pub struct JoinHandle<T>(oneshot::Receiver<std::thread::Result<T>>);
+pub(crate) struct JoinHandle<T>(oneshot::Receiver<std::thread::Result<T>>);
 
 impl<T> Future for JoinHandle<T> {
     type Output = Result<T, JoinError>;
@@ -134,7 +135,7 @@ impl<T> Future for JoinHandle<T> {
 
 /// Runs `future` as a task of `node`. If the node is dead, the future is dropped.
 #[track_caller]
-pub fn spawn_on<T>(node: NodeId, future: T) -> JoinHandle<T::Output>
+pub(crate) fn spawn_on<T>(node: NodeId, future: T) -> JoinHandle<T::Output>
 where
     T: Future + Send + 'static,
     T::Output: Send + 'static,

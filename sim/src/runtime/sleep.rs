@@ -12,7 +12,7 @@ use super::executor::{forget, with};
 
 /// Ready when the clock of the node that polls it shows the given time.
 #[derive(Debug)]
-pub struct Sleep {
+pub(crate) struct Sleep {
     until: Instant,
     timer: Option<(Duration, u64)>,
 }
@@ -48,12 +48,12 @@ impl Drop for Sleep {
 /// A timeout has passed.
 #[derive(Debug, thiserror::Error)]
 #[error("deadline exceeded")]
-pub struct Elapsed;
+pub(crate) struct Elapsed;
 
 pin_project! {
     /// A future with a timeout.
     #[derive(Debug)]
-    pub struct Timeout<F> {
+    pub(crate) struct Timeout<F> {
         #[pin]
         future: F,
         sleep: Sleep,

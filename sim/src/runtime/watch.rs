@@ -7,7 +7,7 @@ use std::task::{Poll, Waker};
 use gristmill_engine::sync::lock;
 use openraft_rt::watch::{RecvError, SendError, Watch, WatchReceiver, WatchSender};
 
-pub struct SimWatch;
+pub(crate) struct SimWatch;
 
 struct Channel<T> {
     value: RwLock<T>,
@@ -23,9 +23,9 @@ struct Status {
     waiting: Vec<Waker>,
 }
 
-pub struct Sender<T>(Arc<Channel<T>>);
+pub(crate) struct Sender<T>(Arc<Channel<T>>);
 
-pub struct Receiver<T> {
+pub(crate) struct Receiver<T> {
     channel: Arc<Channel<T>>,
     seen: u64,
 }

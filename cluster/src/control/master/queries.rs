@@ -53,7 +53,7 @@ pub struct WorkerView {
 }
 
 impl Master {
-    pub fn term(&self) -> u64 {
+    pub(crate) fn term(&self) -> u64 {
         self.leadership.term
     }
 
@@ -164,7 +164,7 @@ impl Master {
     }
 
     /// Workers that run in pods.
-    pub fn pod_workers(&self) -> impl Iterator<Item = PodWorker> + '_ {
+    pub(crate) fn pod_workers(&self) -> impl Iterator<Item = PodWorker> + '_ {
         let in_pods = self.fleet.iter().filter(|(_, worker)| !worker.uid.is_empty());
         in_pods.map(|(incarnation, worker)| PodWorker {
             incarnation,

@@ -9,7 +9,7 @@ use gristmill_proto::v1 as api;
 use super::{Principal, Right, outline};
 
 /// Whether `who` may see what the code and data of `owner` have shaped, including results and logs.
-pub fn has_data_right(who: &Principal, owner: &str) -> bool {
+pub(crate) fn has_data_right(who: &Principal, owner: &str) -> bool {
     who.may(Right::JobsRead, Right::DataReadAny, owner)
 }
 
@@ -38,6 +38,6 @@ pub fn pushed_app(who: &Principal, pushed: api::PushedApp) -> api::PushedApp {
 }
 
 /// What `who` sees of an event of the audit log.
-pub fn audit_event(who: &Principal, event: api::AuditEvent) -> api::AuditEvent {
+pub(crate) fn audit_event(who: &Principal, event: api::AuditEvent) -> api::AuditEvent {
     if has_data_right(who, &event.user) { event } else { outline::audit_event(event) }
 }

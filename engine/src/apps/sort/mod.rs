@@ -23,7 +23,7 @@ use order::{Kind, Order};
 ///
 /// With --input-format csv, fields are cells without their quotes, and the header shows their separator.
 #[derive(Clone, Debug, Default, clap::Args)]
-pub struct Sort {
+pub(crate) struct Sort {
     /// Sort by this field, counted from 1; may be given several times, the most important first
     #[arg(long, value_name = "N[:ORDER]", value_parser = |text: &str| Key::parse(text, field))]
     pub field: Vec<Key>,

@@ -46,13 +46,13 @@ pub use reader::Reader;
 pub use writer::Writer;
 
 /// Maximum size of a block before compression: 1 GiB. Also limits a record: key, value and [`MAX_LENGTHS`] together.
-pub const MAX_BLOCK: usize = 1 << 30;
+pub(crate) const MAX_BLOCK: usize = 1 << 30;
 
 /// Maximum size of the three lengths before a record, in bytes.
-pub const MAX_LENGTHS: usize = 3 * 5;
+pub(crate) const MAX_LENGTHS: usize = 3 * 5;
 
 /// Length of a footer in bytes, which is also the length of an empty segment.
-pub const FOOTER_LEN: usize = MAGIC_AT + MAGIC.len();
+pub(crate) const FOOTER_LEN: usize = MAGIC_AT + MAGIC.len();
 
 /// Maximum raw size of a block in bytes, unless it holds a single larger record. It is two bytes less than 64 KiB,
 /// because for inputs below 65535 bytes LZ4 uses a faster hash table with 16-bit entries.

@@ -85,7 +85,7 @@ impl<W: Write> Writer<W> {
     ///
     /// # Errors
     ///
-    /// [`io::ErrorKind::InvalidInput`] if key and value together are longer than [`MAX_BLOCK`] less [`MAX_LENGTHS`].
+    /// [`io::ErrorKind::InvalidInput`] if key and value together are longer than `MAX_BLOCK` less `MAX_LENGTHS`.
     /// The record is skipped and the writer stays usable. Other errors come from the sink; the bytes written so far are
     /// then not a valid segment and must be discarded.
     #[inline]
@@ -288,7 +288,7 @@ fn common_prefix(a: &[u8], b: &[u8]) -> usize {
     equal_len + tail.take_while(|(x, y)| x == y).count()
 }
 
-/// Appends three lengths, each at most [`MAX_BLOCK`], as varints.
+/// Appends three lengths, each at most `MAX_BLOCK`, as varints.
 #[inline]
 fn put_lengths(out: &mut Vec<u8>, lengths: [usize; 3]) {
     if lengths.iter().all(|&len| len < 0x80) {

@@ -55,7 +55,7 @@ const RESERVED_PREFIX: &str = ".gristmill";
 type UsageCache = BTreeMap<Arc<str>, (Instant, u64)>;
 
 #[derive(Clone)]
-pub struct Data {
+pub(crate) struct Data {
     store: Shared,
     /// Folder for uploads in progress.
     uploads: PathBuf,
@@ -67,7 +67,7 @@ pub struct Data {
 }
 
 /// The gRPC service. It needs the master to submit the job that drops a partition.
-pub struct Service {
+pub(crate) struct Service {
     data: Data,
     master: Master,
 }
@@ -126,7 +126,7 @@ impl Data {
     ///
     /// # Errors
     /// The folder cannot be created or emptied.
-    pub fn new(store: Shared, uploads: &Path, node: MasterNode<World>) -> io::Result<Self> {
+    pub(crate) fn new(store: Shared, uploads: &Path, node: MasterNode<World>) -> io::Result<Self> {
         std::fs::create_dir_all(uploads)?;
         for leftover in std::fs::read_dir(uploads)? {
             std::fs::remove_file(leftover?.path())?;
@@ -191,7 +191,7 @@ impl Data {
         api_status(why)
     }
 
-    pub fn service(self, master: Master) -> DataServer<Service> {
+    pub(crate) fn service(self, master: Master) -> DataServer<Service> {
         DataServer::new(Service { data: self, master })
     }
 

@@ -161,7 +161,7 @@ impl ReceivedCall {
 
 /// The services of a master.
 #[derive(Clone)]
-pub struct Master {
+pub(crate) struct Master {
     node: MasterNode<World>,
     channels: Channels,
     store: Shared,
@@ -438,10 +438,10 @@ impl Cluster for Master {
 
 /// A worker's gRPC service. It serves shuffle segments, and hands out pieces of work from slow attempts to helpers on
 /// other workers.
-pub struct SegmentService(pub Worker<World>);
+pub(crate) struct SegmentService(pub Worker<World>);
 
 impl SegmentService {
-    pub fn service(self) -> SegmentsServer<Self> {
+    pub(crate) fn service(self) -> SegmentsServer<Self> {
         SegmentsServer::new(self)
     }
 }

@@ -72,7 +72,7 @@ impl Listener {
 
     /// Calls `report` with one line that says how many connections were closed and why, at most every ten seconds.
     #[must_use]
-    pub fn on_trouble(mut self, report: impl Fn(String) + Send + Sync + 'static) -> Self {
+    pub(crate) fn on_trouble(mut self, report: impl Fn(String) + Send + Sync + 'static) -> Self {
         self.lines = LineSink(Arc::new(report));
         self
     }

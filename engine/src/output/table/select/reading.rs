@@ -8,6 +8,7 @@ use std::sync::Arc;
 use super::Selection;
 use super::content::{Content, unpacked_name};
 use super::examiner::{Examined, Examiner};
+#[cfg(test)]
 use crate::mem::digest::Digest;
 
 /// The stored bytes of new files that a job decompresses although no recorded input needs that. It lets the table
@@ -97,13 +98,9 @@ impl Selection<'_> {
         }
     }
 
-    /// The names of the files of [`Selection::examiners`].
-    pub fn undigested(&self, max_new_bytes: u64) -> Vec<String> {
-        self.examiners(max_new_bytes).map(|examiner| examiner.name().into()).collect()
-    }
-
     /// Like [`Selection::add_examined`], for a caller that knows only the digest of a file's stored bytes.
-    pub fn set_digest(&mut self, name: &str, digest: Digest) {
+    #[cfg(test)]
+    pub(crate) fn set_digest(&mut self, name: &str, digest: Digest) {
         self.add_examined(Examined { name: name.into(), digest, content: None, beginnings: Vec::new() });
     }
 }

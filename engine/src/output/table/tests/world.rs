@@ -103,7 +103,8 @@ impl World {
         }
 
         selection.find_moves(|old, _| self.names(old).is_empty());
-        for name in selection.undigested(u64::MAX) {
+        let to_examine: Vec<String> = selection.examiners(u64::MAX).map(|examiner| examiner.name().into()).collect();
+        for name in to_examine {
             selection.set_digest(&name, Digest::of(format!("{:?}", self.files[&name].0).as_bytes()));
         }
 
