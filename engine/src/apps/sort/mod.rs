@@ -65,7 +65,7 @@ pub(crate) struct Sort {
 
 /// A part of each record to sort by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Key {
+pub(crate) struct Key {
     part: Part,
     /// This key's own ordering options. If `None`, the global flags such as `--numeric` apply.
     order: Option<Order>,
@@ -111,7 +111,7 @@ fn bytes(text: &str) -> Result<Part, String> {
 
 /// What separates the fields of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Separator {
+pub(crate) enum Separator {
     /// One byte.
     Byte(u8),
     /// Any number of spaces and TABs. Leading ones are ignored.

@@ -7,7 +7,7 @@ const GROUPING: [&str; 7] = [".", ",", " ", "\u{a0}", "\u{202f}", "'", "\u{2019}
 
 /// The character before the fraction of a number: a dot or a comma.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DecimalMark(u8);
+pub(crate) struct DecimalMark(u8);
 
 impl FromStr for DecimalMark {
     type Err = String;
