@@ -61,7 +61,7 @@ fn imports_of_the_crate_code_point_one_way() {
 }
 
 /// The folders of the Python package. Each may import only from those before it. Interpreters of jobs load none after `_worker`.
-const ROOMS: &str = "_script _codec _checkpoint _task _calls _operators _connectors _job_file _worker _client _plan _dataset __init__.py";
+const ROOMS: &str = "_script _codec _checkpoint _task _calls _operators _connectors _job_file _importer _worker _client _plan _dataset __init__.py";
 
 #[test]
 fn the_python_package_has_imports_that_point_one_way() {

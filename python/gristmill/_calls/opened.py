@@ -76,10 +76,7 @@ def stale_among(streams: Streams, values: list[Any], indexes: Sequence[int]) -> 
 
 def is_current(streams: Streams, entry: Entry) -> bool:
     observer = observing.observer
-    if not observer:
-        # The script has an earlier release.
-        return False
-
+    assert observer, "a job with a checkpoint observes files"
     checked = observer.checked
     if entry not in checked:
         if len(checked) >= MAX_CHECKED:

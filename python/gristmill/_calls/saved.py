@@ -17,7 +17,6 @@ from gristmill._calls import arguments, opened, partial, tables
 from gristmill._calls.copies import unpacked
 from gristmill._calls.function import Function
 from gristmill._calls.outcomes import Outcome
-from gristmill._calls.released import Journal
 from gristmill._calls.tables import MISSING, Key, Saved, Table
 from gristmill._codec.declared_results import Returns
 from gristmill._script.values import PLAIN
@@ -63,8 +62,6 @@ class Policy(NamedTuple):
 
     # Whether the failed rows of a saved batch are called again.
     retries_failed: bool = False
-    # Whether the calling program reads the counters of calls. Earlier releases would print them.
-    counts_calls: bool = False
 
 
 class Listing(NamedTuple):
@@ -144,7 +141,6 @@ class SavedCalls:
         task: Task,
         table: Table,
         function: Function | None,
-        released: Journal | None,
         policy: Policy,
         returns: Returns | None,
     ) -> None:
@@ -155,7 +151,6 @@ class SavedCalls:
         self.task = task
         self.table = table
         self.function = function
-        self.released = released
         self.policy = policy
         self.returns = returns
         self.is_simple = table.method in SIMPLE_METHODS
@@ -177,8 +172,6 @@ class SavedCalls:
 
     def use_for_actors(self, seeds: Mapping[str, int]) -> None:
         self.seeds = ascii(sorted(seeds.items()))
-        if self.released:
-            self.released.is_for_actors = True
 
     # Choosing tables.
 
@@ -195,7 +188,7 @@ class SavedCalls:
                 usable.append((table_id, table))
 
         usable.sort(key=lambda item: (bool(item[1].failed_with), item[1] != self.table))
-        if usable or (self.released and self.released.unused):
+        if usable:
             return Listing(usable, NEW)
         return Listing(usable, CHANGED if answer["has_namesake"] else FIRST)
 
@@ -226,12 +219,10 @@ class SavedCalls:
 
     def has_calls(self) -> bool:
         """Whether records have to be looked up."""
-        return bool(self.listing.usable or (self.released and self.released.unused))
+        return bool(self.listing.usable)
 
     def needs_whole_rows(self) -> bool:
         """Whether saved calls are keyed by fields that the function does not read now."""
-        if self.released and self.released.needs_whole_rows():
-            return True
         if self.table.fields is None:
             return False
 
@@ -369,12 +360,6 @@ class SavedCalls:
             self.batches += 1
             self.batched_rows += len(record)
 
-        if self.released and self.released.unused:
-            outcome = self.released.find(record, self.task.scope.file, position)
-            if outcome and self.is_answer(record, outcome):
-                self.count_reused(1)
-                return outcome
-
         value = self.ahead.popleft() if self.ahead else self.look_up([record], position)[0]
         if value is MISSING:
             return None
@@ -400,8 +385,7 @@ class SavedCalls:
 
     def look_ahead(self, first: Record, records: Iterator[Record]) -> bool:
         """Looks up the next records at once, if possible. Returns whether `first` has a call."""
-        is_possible = self.is_simple and not (self.released and self.released.unused)
-        if is_possible and not self.ahead:
+        if self.is_simple and not self.ahead:
             limit = self.task.limit
             count = min(MAX_AHEAD, limit.remaining) if limit else MAX_AHEAD
             later = islice(upcoming(records), max(count - 1, 0))
@@ -473,14 +457,17 @@ class SavedCalls:
     def key(self, record: Record, position: str = "") -> bytes:
         """The key of a call that is about to be made. It is empty if the call cannot be saved."""
         self.count_made(1)
-        argument = self.argument_of(record, self.table.fields)
+        return self.key_in(self.table, record, position)
+
+    def key_in(self, table: Table, record: Record, position: str) -> bytes:
+        argument = self.argument_of(record, table.fields)
         if not argument:
             self.note_unsaved()
             return b""
 
         number = next(tables.NUMBERS)
-        key = Key(tuple(self.table), argument, number, self.task.scope.file, self.seeds + position)
-        if self.table.method == "map_batches":
+        key = Key(tuple(table), argument, number, self.task.scope.file, self.seeds + position)
+        if table.method == "map_batches":
             key = key._replace(records=len(record), failed_with=self.failed_with)
         return key.packed()
 
@@ -518,7 +505,7 @@ class SavedCalls:
         self.add_to_counter(f"{tables.MADE} {reason}", count)
 
     def add_to_counter(self, prefix: str, count: int) -> None:
-        if count and self.function and self.policy.counts_calls:
+        if count and self.function:
             counts = self.task.counts
             name = f"{prefix}:{self.table.name}"
             counts[name] = counts.get(name, 0) + count

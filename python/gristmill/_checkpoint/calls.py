@@ -14,7 +14,7 @@ from gristmill._checkpoint import fingerprints, library_state, source_files
 from gristmill._checkpoint.records import RecordCode
 from gristmill._script.bytecode import names_in, operands
 from gristmill._script.modules import is_installed
-from gristmill._script.references import Kind, is_user_class, is_user_function, references_of
+from gristmill._script.references import Kind, is_user_class, references_of
 
 # These give access to globals only as builtins. `model.eval()` and `model.modules()` do not.
 REFLECTING_BUILTINS = {"eval", "exec", "globals", "modules"}
@@ -22,8 +22,6 @@ REFLECTING_BUILTINS = {"eval", "exec", "globals", "modules"}
 ATTRIBUTE_ACCESS = {"vars", "__dict__"}
 # A file that calls one of these is a script with jobs of its own.
 PLACES = {"local", "connect", "in_process"}
-# Methods that do not run on a record that exists already.
-CONSTRUCTORS = {"__init__", "__post_init__", "__new__", "__annotate__", "__annotate_func__"}
 
 
 class CallWalk(fingerprints.Walk):
@@ -67,63 +65,33 @@ class CallWalk(fingerprints.Walk):
         is_script = "gristmill" in source.imports and not PLACES.isdisjoint(source.names)
         return not is_script
 
-    def add_record_code(self, record_code: RecordCode) -> bool:
-        """Adds the code that the function's records may carry, unless it has reached that already.
-
-        Returns whether the function evidently runs some of it.
-        """
-        own_names = self.names | self.strings
-        runs_some = False
+    def add_record_code(self, record_code: RecordCode) -> None:
+        """Adds the code that the function's records may carry, unless it has reached that."""
         by_name: dict[str, list[Any]] = {}
         for definition in record_code.definitions:
             if id(definition) not in self.objects:
                 name = f"{definition.__module__}.{definition.__qualname__}"
                 by_name.setdefault(name, []).append(definition)
-                runs_some |= is_run_by(definition, own_names)
 
         for name, definitions in by_name.items():
             # Several definitions of one name come in no order, so hash them as a set.
             self.depend(f"the records' {name}", frozenset(definitions))
 
         for module in sorted(record_code.modules):
-            walk = fingerprints.Walk(self.main)
-            walk.add_module(module)
-            if any(source_files.source_of(path).has_classes for path in walk.source_paths):
+            if self.defines_classes(module):
                 self.add_module(module)
-                runs_some = True
 
         if record_code.is_open:
             self.add_importable_files(words=set(), only_classes=True)
         self.run()
-        return runs_some
+
+    def defines_classes(self, module: str) -> bool:
+        """Whether a module of the user's, or one that it imports, defines a class."""
+        walk = fingerprints.Walk(self.main)
+        walk.add_module(module)
+        return any(source_files.source_of(path).has_classes for path in walk.source_paths)
 
 
 def is_of_library(cls: type) -> bool:
     package = fingerprints.top_level_name(str(cls.__module__))
     return is_installed(cls.__module__) and package not in fingerprints.TRANSPARENT
-
-
-def is_run_by(definition: Any, names: set[str]) -> bool:
-    """Whether code with these names may run a function, or use a member of a class."""
-    if not isinstance(definition, type):
-        return True
-
-    for cls in filter(is_user_class, definition.__mro__):
-        fields = getattr(cls, "__dataclass_fields__", None) or getattr(cls, "_fields", ())
-        for name, member in vars(cls).items():
-            if name in fields or name in CONSTRUCTORS:
-                continue
-            if not name.startswith("__"):
-                if name in names or "getattr" in names:
-                    return True
-            elif is_written(member):
-                return True
-    return False
-
-
-def is_written(member: Any) -> bool:
-    """Whether a member is a method that the user wrote, and not one that a library generated."""
-    if not isinstance(member, types.FunctionType):
-        return False
-    is_generated = member.__code__.co_filename == "<string>"
-    return is_user_function(member) and not is_generated

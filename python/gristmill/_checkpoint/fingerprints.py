@@ -627,8 +627,9 @@ class Function(NamedTuple):
     sources: Sequence[str] = ()
     # Whether its input records may be instances of classes that the job's code never mentions.
     is_opaque: bool = False
-    # Whether its fingerprint only serves to find the calls that earlier releases have saved.
-    is_released: bool = False
+    # Whether it is one function with options. The saved calls of later plain functions are found by
+    # its fingerprint, so the rules of `TaskWalk` do not apply.
+    has_options: bool = False
 
 
 def of_values(*values: object, pickled: Callable[[Any], bytes] = lambda _: b"") -> str:
@@ -661,8 +662,11 @@ def of_functions(
     All functions depend on the `common` values.
     """
     common = {**surroundings(), **common}
-    released = {key for key, function in functions.items() if function.is_released}
-    walks = {key: (Walk if key in released else TaskWalk)(main) for key in (*functions, COMMON)}
+    walks: dict[str, Walk] = {
+        key: Walk(main) if function.has_options else TaskWalk(main)
+        for key, function in functions.items()
+    }
+    walks[COMMON] = TaskWalk(main)
     reached_globals: dict[str, Any] = {}
     for key, walk in walks.items():
         if key == COMMON:
@@ -701,7 +705,7 @@ def of_functions(
         combined = digests[COMMON] + digests[key]
         fingerprints[key] = source_files.digest(combined.encode())
 
-    dependencies = dependencies_of(walk for key, walk in walks.items() if key not in released)
+    dependencies = dependencies_of(walk for walk in walks.values() if isinstance(walk, TaskWalk))
     return {"fingerprints": fingerprints, "dependencies": dependencies}
 
 

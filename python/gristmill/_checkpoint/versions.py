@@ -44,8 +44,6 @@ class VersionWalk(fingerprints.Walk):
         self.loop_names = loop_variables()
         # The globals that lambdas have added.
         self.added_globals: set[str] = set()
-        # Whether it has added a value that the key of earlier releases leaves out.
-        self.exceeds_released = False
         # The user's modules with a function or a class that it has added by name.
         self.homes: list[str] = []
 
@@ -98,8 +96,6 @@ class VersionWalk(fingerprints.Walk):
 
         owners = [*values, *indirect_values]
         indirect_values += class_attributes(owners, names_in(function.__code__))
-        if not all(map(is_named_code, indirect_values)):
-            self.exceeds_released = True
         return [*values, *indirect_values]
 
     def add_class(self, cls: type) -> None:
@@ -113,18 +109,10 @@ class VersionWalk(fingerprints.Walk):
         if not is_user_class(cls) and "<locals>" not in cls.__qualname__:
             return
 
-        if is_unique(cls, self.loop_names):
-            if not definitions.is_defined_in_loop(cls):
-                return
-            self.exceeds_released = True
+        if is_unique(cls, self.loop_names) and not definitions.is_defined_in_loop(cls):
+            return
 
         self.add(cls.__bases__, list(values_in(cls, captured_by)))
-
-
-def is_named_code(value: object) -> bool:
-    if isinstance(value, types.FunctionType):
-        return value.__qualname__.isidentifier()
-    return isinstance(value, type)
 
 
 def is_unique(cls: type, loop_names: Collection[str]) -> bool:

@@ -4,10 +4,6 @@ by which actions ran before it.
 `_tasks/N` holds the finished tasks of one job. Such a folder only narrows the search: the
 fingerprints of tasks decide what is reused. `_calls` holds the saved calls of all jobs
 (runners/src/python/saved/shelf.rs).
-
-Earlier releases saved calls in `_calls/NAME`, after the job's main function. Some of them gave
-functions wider rows, and so used other keys. Their folders have other names, by which a job knows
-that it must keep those keys.
 """
 
 from __future__ import annotations
@@ -23,7 +19,6 @@ from collections import Counter
 from typing import Iterator, NamedTuple
 
 from gristmill._client.cluster import Cluster
-from gristmill._client.errors import JobError
 
 # The file in a task folder that stores its job's `Identity`.
 JOB = "job"
@@ -119,42 +114,8 @@ class Checkpoint:
         self.all_calls = os.path.join(folder, "_calls")
         self.retries_failed = retries_failed
         self.cluster = cluster
-        self.next_number = 1
         # The job of each task folder, by folder number.
         self.jobs: dict[int, Identity] = {}
-
-    def next_numbered(self) -> str | None:
-        """The next job's folder in the old numbered layout (plan version 5), or None if it does not
-        exist. The job then resumes there.
-        """
-        folder = self.numbered_folder()
-        self.next_number += 1
-        return folder if self.exists(folder) else None
-
-    def numbered_folder(self) -> str:
-        return os.path.join(self.folder, str(self.next_number))
-
-    def exists(self, folder: str) -> bool:
-        if not self.cluster:
-            return os.path.isdir(folder)
-        with contextlib.suppress(JobError):
-            return bool(self.cluster.ask({"sizes": folder}))
-        return False
-
-    def calls(self, function: str, is_earlier: bool) -> str:
-        """The folder in which earlier releases saved calls. With `is_earlier`, those that gave
-        functions wider rows.
-        """
-        name = digest(function)
-        if not is_earlier:
-            name += "-2"
-        return os.path.join(self.all_calls, name)
-
-    def has_earlier_calls(self, function: str) -> bool:
-        """Whether an earlier release may have saved calls of the next job."""
-        if self.exists(self.numbered_folder()):
-            return True
-        return self.exists(self.calls(function, is_earlier=True))
 
     def tasks(self, job: Identity) -> str:
         """Picks the task folder for a job.

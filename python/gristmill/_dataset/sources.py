@@ -457,16 +457,15 @@ def run(
             folder = resolve(output)[0]
 
         checkpoint = place._checkpoint
-        checkpoint_folder = checkpoint.next_numbered() if checkpoint else None
-        if checkpoint and not checkpoint_folder:
+        checkpoint_folder = None
+        if checkpoint and place._cluster:
+            checkpoint_folder = os.path.join(checkpoint.all_calls, checkpoints.digest(path))
+        elif checkpoint:
             job = checkpoints.Identity(
                 checkpoints.digest(os.path.basename(path)),
                 checkpoints.digest(path, named_inputs, unnamed_inputs, setting_flags, flags),
             )
-            if place._cluster:
-                checkpoint_folder = checkpoint.calls(path, is_earlier=True)
-            else:
-                checkpoint_folder = checkpoint.tasks(job)
+            checkpoint_folder = checkpoint.tasks(job)
 
         arguments = places.flags(checkpoint=checkpoint_folder)
         arguments += places.flags(

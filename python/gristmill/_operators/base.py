@@ -56,8 +56,6 @@ class Operator(Writer):
     depends_on_task_boundaries = False
     # Whether it may skip records.
     skips = False
-    # Whether a checkpoint keys its calls by the fields that its function reads.
-    keys_by_fields = False
     # Whether its keys are only sorted, and never compared for equality.
     sorts = False
     # For the last step of a chain: the columns that fail the task if they have categories with an
@@ -176,8 +174,8 @@ class Beginning(Each):
 def fields_needed(proof: Proof, is_cautious: bool) -> set[str] | None:
     """The columns that a function must get, or None for all.
 
-    With `is_cautious`, only literal names count, as in earlier releases. That is needed if another
-    function might rebind a name, and to find the calls that those releases have saved.
+    With `is_cautious`, only literal names count. That is needed if another function might rebind a
+    name.
     """
     if proof.fields is None or (is_cautious and not proof.is_literal):
         return None

@@ -7,13 +7,12 @@ from __future__ import annotations
 
 import functools
 import hashlib
-from typing import Any, Iterator, Mapping, NamedTuple, Optional, Sequence, Tuple
+from typing import Any, Callable, Iterator, Mapping, NamedTuple, Optional, Sequence, Tuple
 
 from gristmill._calls.actors import ActorConfig, Actors, index_of
 from gristmill._calls.attempts import BY_FUNCTION, Attempts, skip_of, skipped_in
 from gristmill._calls.function import Function
 from gristmill._calls.helpers import Helpers, Stage
-from gristmill._calls.released import Journal, RowJournal
 from gristmill._calls.row_actors import RowActors
 from gristmill._calls.saved import Policy, SavedCalls, table_for
 from gristmill._calls.tables import Table
@@ -47,10 +46,8 @@ class Call(Each):
     is_first = False
     verdict: Verdict | None = None
 
-    def __init__(self, function: Function, key_fields: list[str] | None = None) -> None:
-        """With `key_fields`, a checkpoint keys its calls by these fields of each row."""
+    def __init__(self, function: Function) -> None:
         self.function = function
-        self.key_fields = key_fields
         self.functions = (function.call,)
         self.is_batched = function.is_batched
         if not function.needs_actors:
@@ -62,8 +59,6 @@ class Call(Each):
         self.takes_views = function.method in ("filter", "with_column")
         self.calls = self.takes_views
         self.maps_rows = function.method in ("map", "flat_map")
-        self.keys_by_fields = key_fields is not None
-        self.plan_version = 11 if self.keys_by_fields else function.plan_version
 
     def arranged(self, columns: Mapping[str, Any], is_strict: bool) -> dict[str, Any]:
         if self.function.column is None:
@@ -75,7 +70,7 @@ class Call(Each):
 
     def columns_read(self, is_cautious: bool) -> set[str] | None:
         """The columns that its function must get, or None for all."""
-        # Earlier releases gave such a function whole rows, even if it used only literal names.
+        # Not even literal names count: plain functions beside it have saved calls by whole rows.
         if is_cautious and self.function.reads is None:
             return None
         return fields_needed(self.proof(), is_cautious)
@@ -127,33 +122,19 @@ class Call(Each):
                 yield from self.attempts.apply((batch,))
 
 
-def with_key_fields(operators: Sequence[Operator], is_cautious: bool) -> Iterator[Operator]:
-    """Keys the calls of each function with options that may get narrow rows by its own columns."""
-    may_narrow = False
-    for operator in operators:
-        may_narrow = may_narrow or operator.gives_tables or operator.gives_json
-        reads_rows = operator.takes_views or operator.maps_rows
-        if may_narrow and reads_rows and isinstance(operator, Call):
-            fields = operator.columns_read(is_cautious)
-            if fields is not None:
-                operator = Call(operator.function, sorted(fields))
-        yield operator
-
-
 # A digest of an operator's functions, and the fields that they provably read.
 Identity = Tuple[str, Optional[Sequence[str]]]
 
 
 class Chain(NamedTuple):
     operators: Sequence[Operator]
-    # With a checkpoint: the fingerprints by which earlier releases saved the calls of operators, by
-    # position.
-    keys: Mapping[int, str] = {}
     # The actor configuration of a Dataset. None for a job file.
     actor_config: ActorConfig | None = None
     # With a checkpoint: the identity of each operator that calls functions, and the fields that it
-    # reads. None in the plan of an earlier release.
-    identities: Mapping[int, Identity] | None = None
+    # reads.
+    identities: Mapping[int, Identity] = {}
+    # What takes the place of `SavedCalls` for a stage that imports calls, by its first position.
+    importers: Mapping[int, Callable[..., SavedCalls]] = {}
     policy: Policy = Policy()
     # For a job file: watches its functions for state.
     watch: Watch | None = None
@@ -277,7 +258,7 @@ def window_for(
             task.streams.write(Up.SPENT)
 
     if call and actor_config:
-        if call.skips and actor_config.has_recent_caller:
+        if call.skips:
             number = index_of(call.function, actor_config.functions)
             call.verdict = call.attempts.verdict = Verdict(task, call.function, number)
 
@@ -330,11 +311,13 @@ def calls_functions(operator: Operator) -> bool:
     return isinstance(operator, Each) and bool(operator.functions)
 
 
-def fingerprint_of(chain: Chain, positions: list[int], keys: Mapping[int, str]) -> str | None:
+def fingerprint_of(
+    operators: Sequence[Operator], positions: list[int], keys: Mapping[int, str]
+) -> str | None:
     """Joins the keys of a stage's operators. None unless all its functions have one."""
     parts = []
     for position in positions:
-        operator = chain.operators[position]
+        operator = operators[position]
         if calls_functions(operator):
             key = keys.get(position)
         else:
@@ -346,48 +329,27 @@ def fingerprint_of(chain: Chain, positions: list[int], keys: Mapping[int, str]) 
     return " ".join(parts)
 
 
-def released_journal(
-    chain: Chain, positions: list[int], task: Task, is_batched: bool
-) -> Journal | None:
-    fingerprint = fingerprint_of(chain, positions, chain.keys)
-    if not fingerprint:
-        return None
-
-    call = chain.operators[positions[0]]
-    if isinstance(call, Call) and (call.takes_views or call.maps_rows):
-        return RowJournal(task.streams, fingerprint, call.function, call.key_fields)
-    return Journal(task.streams, fingerprint, is_batched)
-
-
 def saved_calls_for(
     chain: Chain, positions: list[int], task: Task, is_batched: bool
 ) -> SavedCalls | None:
     """The saved calls of a stage, or None unless all its functions have identities."""
     call = chain.operators[positions[0]]
-    identities = chain.identities
-    if identities is None:
-        key_fields = call.key_fields if isinstance(call, Call) else None
-        identities = {position: (key, key_fields) for position, key in chain.keys.items()}
-
-    digests = {position: digest for position, (digest, _) in identities.items()}
-    fingerprint = fingerprint_of(chain, positions, digests)
+    digests = {position: digest for position, (digest, _) in chain.identities.items()}
+    fingerprint = fingerprint_of(chain.operators, positions, digests)
     if not fingerprint:
         return None
 
     digest = hashlib.blake2b(fingerprint.encode(), digest_size=16).hexdigest()
-    released = None
-    if not (isinstance(call, Call) and call.function.saves_rows):
-        released = released_journal(chain, positions, task, is_batched)
-
+    saved_calls = chain.importers.get(positions[0], SavedCalls)
     returns = returns_in(chain.operators[positions[-1] + 1 :])
     if not isinstance(call, Call):
         method = "batches" if is_batched else "records"
         table = Table(digest, "", None, method, column=None, fields=None, is_declared=False)
-        return SavedCalls(task, table, None, released, chain.policy, returns)
+        return saved_calls(task, table, None, chain.policy, returns)
 
-    _, fields = identities[positions[0]]
+    _, fields = chain.identities[positions[0]]
     table = table_for(call.function, digest, fields)
-    return SavedCalls(task, table, call.function, released, chain.policy, returns)
+    return saved_calls(task, table, call.function, chain.policy, returns)
 
 
 def returns_in(later: Sequence[Operator]) -> Returns | None:

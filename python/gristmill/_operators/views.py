@@ -55,12 +55,14 @@ def changes_columns(operator: Operator) -> bool:
     return type(operator).arranged is not Operator.arranged
 
 
-def may_fetch_rows(run: Sequence[Operator]) -> bool:
+def may_fetch_rows(run: Sequence[Operator], saves_calls: bool) -> bool:
     """Whether these operators may need whole rows although no function fails the task."""
-    return any(operator.skips or operator.keys_by_fields for operator in run)
+    if saves_calls and any(operator.function_with_options for operator in run):
+        return True
+    return any(operator.skips for operator in run)
 
 
-def with_narrow_map(chain: Sequence[Operator]) -> Sequence[Operator]:
+def with_narrow_map(chain: Sequence[Operator], saves_calls: bool) -> Sequence[Operator]:
     """Gives a task's first map only the columns that it provably reads.
 
     For JSON, earlier operators may only filter rows.
@@ -89,7 +91,7 @@ def with_narrow_map(chain: Sequence[Operator]) -> Sequence[Operator]:
     # Without this flag, the program decodes no other columns of a Parquet file, and must read the
     # file again for each whole row.
     reads_parquet = beginning.takes == "records" and beginning.gives_tables
-    keeps_tables = reads_parquet and may_fetch_rows(readers)
+    keeps_tables = reads_parquet and may_fetch_rows(readers, saves_calls)
 
     opening = Open(reads, keeps_rows, keeps_tables)
     return [beginning, opening, *readers, Release(), *rest]

@@ -47,15 +47,14 @@ from gristmill._plan.nodes import (
     Node,
     ReadStored,
     Schema,
-    capture_of,
     captures_of,
     files_of,
     nodes_of,
     reads_files,
 )
-from gristmill._plan.planner import Keying, Planner
+from gristmill._plan.planner import Planner
 from gristmill._plan.probing import Prober
-from gristmill._plan.saving import Saving, main_function_of, name_in_checkpoint, saving_of
+from gristmill._plan.saving import Saving, saving_of
 from gristmill._plan.schema import Depth, Resolver
 from gristmill._script import logs, settings, user_warnings
 from gristmill._script.failures import FilesShareTask, KeepsState, Unstorable
@@ -161,7 +160,7 @@ class Action:
                     stateful.declare_found_state(last, self.capture, error._details)
                 elif cause == FilesShareTask.caused_by and self.joins_files:
                     self.joins_files = False
-                elif doubts_keys(error) and not self.inspects_keys and self.may_add_jobs(last):
+                elif doubts_keys(error) and not self.inspects_keys and self.may_add_jobs():
                     self.inspects_keys = True
                 else:
                     if cause == Unstorable.caused_by:
@@ -191,7 +190,7 @@ class Action:
         lowering.flow_of(last, stored={})
 
         for_columns = stored_for_columns(last, resolver.unresolved) | resolver.to_inspect
-        if for_columns and not self.may_add_jobs(last):
+        if for_columns and not self.may_add_jobs():
             for_columns = set()
         waiting = jobs_before(last, for_columns)[::-1]
         sampled = sampled_from(list(nodes_of(last)))
@@ -246,22 +245,12 @@ class Action:
                 paths.append(path if self.place._cluster else located(path, files.folder))
         return {**tables.versions_of(self.place, paths), **stored_versions(last, borrowed)}
 
-    def may_add_jobs(self, last: Node) -> bool:
+    def may_add_jobs(self) -> bool:
         """Whether results may be stored by a job of their own, to find their columns.
 
-        A table records the new files of one job, and a detached action must not wait. Calls that an
-        earlier release has saved are found only in the steps that it has planned.
+        A table records the new files of one job, and a detached action must not wait.
         """
-        if self.only_new or self.place._detaches:
-            return False
-
-        checkpoint = self.place._checkpoint
-        if not checkpoint:
-            return True
-
-        captures = filter(None, (capture_of(node.operation) for node in nodes_of(last)))
-        names = {name_in_checkpoint(capture.function) for capture in captures}
-        return not any(checkpoint.has_earlier_calls(name) for name in names)
+        return not (self.only_new or self.place._detaches)
 
     def schema_of(self, last: Node) -> Schema:
         """Finds what is known about a plan's columns, without calling a function."""
@@ -333,7 +322,8 @@ class Action:
         keeps_tasks: bool = False,
     ) -> Stored:
         cluster = self.place._checked()
-        planner = self.planner_for(flow, sink, keeps_tasks)
+        saves_calls = bool(self.place._checkpoint)
+        planner = Planner(flow, sink, saves_calls, keeps_tasks)
         self.shared_functions += planner.shared_functions
         caption = caption_of(planner, flow, sink, take, self.place._name) if cluster else None
 
@@ -378,16 +368,6 @@ class Action:
         final_report = None if detaches else report
         self.complete(saving, arguments, folder, stored, final_report)
         return stored
-
-    def planner_for(self, flow: Flow, sink: tuple[Operator, ...], keeps_tasks: bool) -> Planner:
-        checkpoint = self.place._checkpoint
-        if not checkpoint:
-            return Planner(flow, sink, Keying.NONE, keeps_tasks)
-
-        planner = Planner(flow, sink, Keying.FIELDS, keeps_tasks)
-        if checkpoint.has_earlier_calls(main_function_of(planner)):
-            return Planner(flow, sink, Keying.ROWS, keeps_tasks)
-        return planner
 
     def can_stream(self, cluster: Cluster | None) -> bool:
         if self.place._is_attached:
@@ -503,12 +483,10 @@ class Action:
             saving = saving_of(
                 planner, place._checkpoint, seeds, draws, place._is_attached, place._variables
             )
-        keys = saving.keys if saving else {}
         fields: dict[str, Any] = dict(
             chains=planner.chains,
             seeds=seeds,
             functions=functions_with_options,
-            keys=keys,
             instances=planner.instances,
         )
         if place._watches_state:
@@ -516,8 +494,9 @@ class Action:
                 planner, captures, place._is_attached, self.stateless
             )
         if saving:
-            retries_failed = saving.settings["retries_failed"]
-            fields.update(identities=saving.call_identities, retries_failed=retries_failed)
+            fields["identities"] = saving.call_identities
+            fields["imports"] = saving.imports
+            fields["retries_failed"] = saving.settings["retries_failed"]
         local_saving = None if place._cluster else saving
         shows_tasks = bool(seeds) or planner.shows_tasks(shows_parts)
         may_skip = any(operator.skips for operator in planner.operators())
@@ -540,8 +519,6 @@ class Action:
             take=take,
             samples=samples,
             saving=saving.settings if saving else None,
-            calls=local_saving.calls if local_saving else None,
-            has_journal=bool(saving and saving.is_numbered),
             fingerprints=tasks["fingerprints"],
             dependencies=tasks["dependencies"],
         )

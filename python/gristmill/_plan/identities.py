@@ -26,9 +26,10 @@ class CallIdentity(NamedTuple):
     digest: str
     # A short digest of each thing that it depends on, by user-facing name.
     dependencies: dict[str, str]
-    # Whether it depends on something that the key of earlier releases leaves out. Calls that are
-    # saved under that key may then be stale.
-    exceeds_released: bool
+    # The code that its records may carry.
+    record_code: RecordCode
+    # Whether another function has had this identity in the checkpoint before.
+    has_suffix: bool
 
 
 class Identities:
@@ -88,26 +89,21 @@ class Identities:
             task_fingerprints[chain] = digest(*parts)
             tasks["dependencies"].update(dependencies_on_files(function))
 
-    def beside(self, keys: dict[str, dict[int, str]], repeats: int) -> dict[str, dict[int, str]]:
-        """Returns the identities in the shape of `keys`, and replaces the keys that may be stale.
-
-        `repeats` counts the earlier runs of a job that must draw new random numbers.
-        """
-        identities = {chain: dict(chain_keys) for chain, chain_keys in keys.items()}
+    def digests(self, repeats: int) -> dict[tuple[str, int], str]:
+        """`repeats` counts the earlier runs of a job that must draw new random numbers."""
+        digests = {}
         for (chain, position), identity in self.calls.items():
-            identities[chain][position] = identity.digest
             if repeats and self.function_at(chain, position).version is None:
-                identities[chain][position] = digest(identity.digest, repeats)
-            if identity.exceeds_released:
-                keys[chain][position] = digest(keys[chain][position], identity.digest)
-        return identities
+                digests[chain, position] = digest(identity.digest, repeats)
+            else:
+                digests[chain, position] = identity.digest
+        return digests
 
     def identity_of(self, function: Function, record_code: RecordCode) -> CallIdentity:
-        walk: fingerprints.Walk
         if function.version is None:
-            walk, exceeds_released = self.walk_code(function, record_code)
+            walk = self.walk_code(function, record_code)
         else:
-            walk, exceeds_released = self.walk_version(function)
+            walk = self.walk_version(function)
 
         files = named_files.digests_of(function.depends_on)
         content = sorted(walk.parts.items()), function.format, function.version, files
@@ -116,11 +112,10 @@ class Identities:
         suffix = self.suffix_of(function, walk, content_digest)
         if suffix:
             content_digest = source_files.digest(f"{content_digest} {suffix}".encode())
-            exceeds_released = True
 
         dependencies = fingerprints.dependencies_of([walk])
         dependencies.update(dependencies_on_files(function))
-        return CallIdentity(content_digest, dependencies, exceeds_released or bool(files))
+        return CallIdentity(content_digest, dependencies, record_code, has_suffix=bool(suffix))
 
     def suffix_of(self, function: Function, walk: fingerprints.Walk, identity: str) -> str:
         """What tells the function from others that have had this identity in the checkpoint."""
@@ -141,21 +136,19 @@ class Identities:
         title = f"{name_of(function.call)} of version {function.version!r}"
         return homes.line_of(self.checkpoint, identity, homes.path_of(walk.homes), code, title)
 
-    def walk_version(self, function: Function) -> tuple[fingerprints.Walk, bool]:
+    def walk_version(self, function: Function) -> fingerprints.Walk:
         walk = versions.VersionWalk(self.main)
         walk.depend("the function", callable_of(function))
         walk.run()
         walk.add_loop_variables(callable_of(function))
         walk.run()
-        return walk, walk.exceeds_released
+        return walk
 
-    def walk_code(
-        self, function: Function, record_code: RecordCode
-    ) -> tuple[fingerprints.Walk, bool]:
+    def walk_code(self, function: Function, record_code: RecordCode) -> fingerprints.Walk:
         walk = CallWalk(self.main)
         walk.depend("the function", callable_of(function))
         walk.run()
-        exceeds_released = walk.add_record_code(record_code)
+        walk.add_record_code(record_code)
 
         # Whether two variables are one object matters too.
         walk.depend("the objects that variables share", tuple(walk.order or ()))
@@ -167,9 +160,8 @@ class Identities:
         if walk.is_opaque or walk.reflects:
             for name, text in self.variables.items():
                 walk.depend(f"the variable {name} of the job", text)
-                exceeds_released |= name in walk.strings
             walk.widen(self.script_variables)
-        return walk, exceeds_released
+        return walk
 
     @functools.cached_property
     def script_variables(self) -> dict[str, object]:

@@ -122,7 +122,7 @@ class Saving(TypedDict):
 
     run: int
     folder: str | None
-    released: str | None
+    imports: dict[str, list[str]] | None
     retries_failed: bool
 
 
@@ -137,7 +137,5 @@ class Settings(TypedDict):
     take: int | None
     samples: bool
     saving: Saving | None
-    calls: str | None
-    has_journal: bool
     fingerprints: dict[str, str]
     dependencies: dict[str, str]

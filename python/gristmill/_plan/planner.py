@@ -7,7 +7,6 @@ of its branches, so a union's records are stored only if a later step needs them
 
 from __future__ import annotations
 
-import enum
 import functools
 from collections import Counter
 from typing import Any, Iterable, Iterator, NamedTuple, Sequence
@@ -17,7 +16,6 @@ from gristmill._checkpoint import fingerprints, named_files
 from gristmill._client.errors import UsageError
 from gristmill._client.stored import Stored
 from gristmill._operators.base import Operator
-from gristmill._operators.chains import with_key_fields
 from gristmill._operators.joins import JoinRows
 from gristmill._operators.totals import Totals
 from gristmill._operators.views import Open, with_narrow_map, with_views
@@ -44,17 +42,6 @@ MAX_OPERATORS = 100
 ROWS = 8192
 # The number of rows per batch if they are only counted.
 COUNTED_ROWS = 16 * ROWS
-
-
-class Keying(enum.Enum):
-    """How a job's checkpoint identifies the input of a saved call."""
-
-    # The job has no checkpoint.
-    NONE = enum.auto()
-    # By the fields that the function reads.
-    FIELDS = enum.auto()
-    # By the row that the function got in earlier releases.
-    ROWS = enum.auto()
 
 
 class Source(NamedTuple):
@@ -173,14 +160,14 @@ class Planner:
         self,
         last: Flow,
         sink: tuple[Operator, ...],
-        keying: Keying = Keying.NONE,
+        saves_calls: bool = False,
         keeps_tasks: bool = False,
     ) -> None:
         """Plans the job that passes the records of a flow through `sink` to its output.
 
         With `keeps_tasks`, the output has a part for each task in which a sample would run.
         """
-        self.keying = keying
+        self.saves_calls = saves_calls
         flows = list(flows_of(last))
         readers: Counter[Flow] = Counter()
         for flow in flows:
@@ -274,11 +261,8 @@ class Planner:
 
         functions = [capture.function for capture in self.functions]
         for name, chain in list(self.chains.items()):
-            is_cautious = self.keying is Keying.ROWS or has_unstable_proof(chain, functions)
-            if self.keying is Keying.FIELDS:
-                chain = tuple(with_key_fields(chain, is_cautious))
-
-            operators = chain if is_cautious else with_narrow_map(chain)
+            is_cautious = has_unstable_proof(chain, functions)
+            operators = chain if is_cautious else with_narrow_map(chain, self.saves_calls)
             self.chains[name] = tuple(with_views(operators, is_cautious))
 
     def sources_of(self, flow: Flow) -> list[Source]:

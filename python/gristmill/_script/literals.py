@@ -1,9 +1,9 @@
 """Recognises functions that use their row only as `row["name"]` or `row.get("name")`, with a
 literal name and perhaps a literal default.
 
-Earlier releases keyed saved calls by the row as narrowed to these fields. So the rule is part of
-their format, and must not accept more or fewer functions. `subscripts.py` decides what is safe to
-omit.
+Such a proof depends on no variable. The saved calls of plain functions are keyed by the row as
+narrowed to these fields, so the rule must not accept more or fewer functions. `subscripts.py`
+decides what is safe to omit.
 """
 
 from __future__ import annotations

@@ -30,7 +30,6 @@ LABELS = (READING, SHUFFLE, WRITING, STARTING, OTHER, PASSING)
 # The label for each function name or module. A function's entry overrides its module's.
 WORK = {
     "_worker.plan": STARTING,
-    "_worker.released": STARTING,
     "receive": READING,
     "_worker.serve": READING,
     "_worker.input": READING,

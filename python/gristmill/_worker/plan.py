@@ -24,6 +24,7 @@ from gristmill._calls.saved import Policy
 from gristmill._calls.watch import Watched
 from gristmill._checkpoint import observing
 from gristmill._codec import classes
+from gristmill._importer.calls import ImportingCalls
 from gristmill._operators.base import Each, Operator
 from gristmill._operators.chains import Chain, Identity, Work
 from gristmill._script import (
@@ -105,21 +106,21 @@ class Plan:
         chains: Mapping[str, Sequence[Operator]],
         seeds: Mapping[str, int],
         functions: list[Function],
-        keys: Mapping[str, Mapping[int, str]],
         local_actors: dict[int, Actor] | None = None,
         instances: Mapping[int, str] | None = None,
         identities: Mapping[str, Mapping[int, Identity]] | None = None,
+        imports: Mapping[str, Mapping[int, Sequence[Any]]] | None = None,
         retries_failed: bool = False,
         watched: Mapping[str, Any] | None = None,
     ) -> None:
-        """`chains`, `keys` and `identities` are indexed by STEP/SOURCE for a map, and by
+        """`chains`, `identities` and `imports` are indexed by STEP/SOURCE for a map, and by
         STEP/reduce for the rest.
 
         For the other arguments, see `ActorConfig`, `Policy` and `Watched`.
         """
         self.chains = chains
-        self.keys = keys
         self.identities = identities or {}
+        self.imports = imports or {}
         self.policy = Policy(retries_failed)
         self.actor_config = ActorConfig(
             functions,
@@ -153,9 +154,12 @@ class Plan:
             name = f"{step}/reduce"
 
         operators = self.chains[name]
-        keys = self.keys.get(name, {})
         identities = self.identities.get(name, {})
-        return Work(Chain(operators, keys, self.actor_config, identities, self.policy))
+        importers = {
+            position: functools.partial(ImportingCalls, stage)
+            for position, stage in self.imports.get(name, {}).items()
+        }
+        return Work(Chain(operators, self.actor_config, identities, importers, self.policy))
 
 
 def header() -> str:

@@ -59,10 +59,10 @@ fn read_folder(root: &Path, folder: &str, files: &mut Vec<(&str, &str)>) -> io::
 const EMBEDDED: Programs = package!(
     "": "__init__";
     "_calls/": "__init__" "actor" "actors" "arguments" "attempts" "awaiting" "causes" "concurrent" "copies" "direct"
-        "file_events" "function" "helpers" "opened" "outcomes" "partial" "rates" "released" "responses" "retry_on"
+        "file_events" "function" "helpers" "opened" "outcomes" "partial" "rates" "responses" "retry_on"
         "row_actors" "row_results" "runs" "saved" "service" "tables" "verdicts" "watch" "window";
     "_checkpoint/": "__init__" "calls" "definitions" "file_states" "fingerprints" "guards" "library_state" "named_files"
-        "observer" "observing" "openers" "records" "released_versions" "source_files" "task_files" "versions";
+        "observer" "observing" "openers" "records" "source_files" "task_files" "versions";
     "_client/": "__init__" "advice" "argument_types" "arrow_results" "attached" "call_counts" "cell_texts" "checkpoints"
         "cluster" "display" "doubts" "error_classes" "errors" "hints" "images" "paths" "places" "profile" "progress"
         "record_table" "sequence" "session" "spellings" "stored" "stream" "tables" "user_tracebacks" "value_types";
@@ -75,6 +75,7 @@ const EMBEDDED: Programs = package!(
         "declarations" "given_records" "iteration" "joins" "keys_method" "keywords" "known_columns"
         "options" "reading" "reprs" "result" "saved_calls" "service_options" "source_columns" "sources" "splits" "table" "totals"
         "value_rules" "write_options" "writers";
+    "_importer/": "__init__" "calls" "folders" "keys" "staleness" "versions";
     "_job_file/": "__init__" "check" "counter_names" "fingerprints" "job" "operators" "shadowed_builtins" "state"
         "steps";
     "_operators/": "__init__" "addition" "base" "batches" "chains" "choosing" "columns" "combine" "declared" "each"
@@ -89,5 +90,5 @@ const EMBEDDED: Programs = package!(
         "reach" "references" "scopes" "settings" "subscripts" "user_warnings" "values" "variables";
     "_task/": "__init__" "figures" "frames" "intake" "output" "pairs" "position" "profile" "raised" "shuffle"
         "source_lines" "streams" "task" "tracebacks" "views" "writer";
-    "_worker/": "__init__" "actor" "again" "classes" "input" "main" "names" "plan" "raised" "released" "serve";
+    "_worker/": "__init__" "actor" "again" "classes" "input" "main" "names" "plan" "raised" "serve";
 );

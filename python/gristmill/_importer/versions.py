@@ -1,6 +1,6 @@
-"""The identity by which earlier releases saved the calls of a function with a `version`.
+"""The identity by which format 5 saved the calls of a function with a `version`.
 
-It only serves to find those calls, so it must never change. `versions.py` has today's identity.
+It only serves to find those calls, so it must never change. `_checkpoint/versions.py` has today's.
 """
 
 from __future__ import annotations
