@@ -121,7 +121,7 @@ pub mod dataset {
 
 /// The causes that an [`Error`] holds.
 pub mod error {
-    pub use gristmill_engine::error::{Accident, CodeFailed};
+    pub use gristmill_engine::error::{Accident, Advice, CodeFailed, Message, Place};
     pub use gristmill_engine::input::Error as InputError;
 }
 

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use crate::error::Message;
 use crate::exec::Exec;
 use crate::graph::{Graph, Progress, StepReport};
 use crate::output::PartSummary;
@@ -134,6 +135,11 @@ pub trait Observer: Sync {
     /// A message for the user.
     fn note(&self, message: &str) {
         let _ = message;
+    }
+
+    /// A note whose advice an observer may put into its own words.
+    fn advise(&self, message: &Message) {
+        self.note(message);
     }
 
     /// A line that the user code of a task wrote to standard error.

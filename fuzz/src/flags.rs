@@ -115,6 +115,7 @@ fn stable_details(error: Error) -> String {
         Error::BadRecord { offset, reason, excerpt, .. } => format!("{offset}: {reason}: {excerpt}"),
         Error::Ragged { .. } => "ragged".into(),
         Error::Usage(message) => message,
+        Error::Setting(message) => message.into(),
         Error::Binary { .. } => "binary".into(),
         Error::Read { source, .. } if source.kind() == std::io::ErrorKind::InvalidData => "damaged".into(),
         other => panic!("{other}"),

@@ -289,7 +289,14 @@ impl Sink for Written<'_, '_> {
             let task = "reduce".into();
             let place = format!(" at '{}'", excerpt(record));
             let what = reason.to_string();
-            let failed = CodeFailed { task, attempts: 1, place, what, words: Vec::new(), again: None };
+            let failed = CodeFailed {
+                task,
+                attempts: 1,
+                place: place.into(),
+                what: what.into(),
+                words: Vec::new(),
+                again: None,
+            };
             self.output.failed.get_or_insert(Error::Code(Box::new(failed)));
             return;
         };

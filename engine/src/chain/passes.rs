@@ -9,8 +9,8 @@ use super::rounds::IsStable;
 use super::source::Origin;
 use super::{Chain, Code, Reducer, dataset};
 use crate::app::{Chunk, Output};
-use crate::error::Advice;
 use crate::error::Error;
+use crate::error::{Advice, Message};
 use crate::job::map_only::MapJob;
 use crate::job::{AppJob, Job};
 use crate::runner::RunnerJob;
@@ -125,10 +125,12 @@ impl Code {
 }
 
 fn too_large(step: &str, max_bytes: Size) -> Error {
-    Error::Usage(format!(
-        "the result of step {step} is too large to look up keys in: it needs more than {max_bytes}, a third of the \
-         pass's memory and at most 4 GiB; {}",
-        Advice::RaiseMemoryOrJoin
+    Error::Setting(Message::advised(
+        format!(
+            "the result of step {step} is too large to look up keys in: it needs more than {max_bytes}, a third of the \
+         pass's memory and at most 4 GiB"
+        ),
+        Advice::RaiseMemoryOrJoin,
     ))
 }
 

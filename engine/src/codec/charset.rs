@@ -7,20 +7,27 @@ use std::str::FromStr;
 
 use encoding_rs::{Decoder, DecoderResult, UTF_8, UTF_16BE, UTF_16LE};
 
-use crate::error::Advice;
+use crate::error::{Advice, Message};
 
 /// Bytes that a [`Recoded`] stream converts at a time.
 const BLOCK: usize = 64 << 10;
 
 /// The first byte of a record that is not UTF-8.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("it has text that is not UTF-8 (0x{byte:02X} at its byte {offset}); {}", Advice::NameEncoding)]
+#[error("{}", self.message())]
 pub struct NotUtf8 {
     offset: usize,
     byte: u8,
 }
 
 impl NotUtf8 {
+    /// The error with its advice.
+    pub fn message(self) -> Message {
+        let Self { offset, byte } = self;
+        let problem = format!("it has text that is not UTF-8 (0x{byte:02X} at its byte {offset})");
+        Message::advised(problem, Advice::NameEncoding)
+    }
+
     /// The offset of the byte in the text that was checked.
     pub fn offset(self) -> usize {
         self.offset
@@ -152,7 +159,8 @@ impl<R: Read> Recoded<R> {
             DecoderResult::Malformed(len, consumed_after) => {
                 let offset = self.consumed.saturating_sub(u64::from(len) + u64::from(consumed_after));
                 let encoding = Encoding(self.decoder.encoding());
-                let message = format!("its byte {offset} is not valid in {encoding}; {}", Advice::NameEncoding);
+                let message =
+                    Message::advised(format!("its byte {offset} is not valid in {encoding}"), Advice::NameEncoding);
                 return Err(io::Error::new(io::ErrorKind::InvalidData, message));
             }
         }

@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use super::frames::{Codec, codec};
 use super::input_buffer::Compressed;
-use super::window::{ADVICE, Windows};
+use super::window::Windows;
 use super::{Compression, Error, lz4};
+use crate::error::{Advice, Message};
 
 pub(super) const GZIP_MAGIC: &[u8] = &[0x1f, 0x8b];
 pub(super) const ZSTD_MAGIC: &[u8] = &[0x28, 0xb5, 0x2f, 0xfd];
@@ -206,7 +207,7 @@ impl<'s> Decoder<'s> {
             return self.truncated();
         }
         if matches!(self.kind, Compression::Zstd | Compression::Xz) && error.kind() == io::ErrorKind::OutOfMemory {
-            return self.unsupported("a frame whose window exceeds its memory", ADVICE);
+            return self.unsupported("a frame whose window exceeds its memory", Advice::RaiseMemoryForWindows);
         }
 
         let cause = lz4::cause(error).unwrap_or_else(|| error.to_string().to_lowercase());
@@ -250,7 +251,8 @@ impl<'s> Decoder<'s> {
         }
     }
 
-    fn unsupported(&mut self, feature: &'static str, advice: &'static str) -> Error {
+    fn unsupported(&mut self, feature: &'static str, advice: impl Into<Message>) -> Error {
+        let advice = advice.into();
         Error::Unsupported { name: Arc::clone(&self.name), offset: self.compressed_offset(), feature, advice }
     }
 }

@@ -26,6 +26,7 @@ use std::path::Path;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use crate::error::Message;
 pub use binary::is_binary;
 pub use decode::Decoder;
 pub use detect::{HEAD, detect};
@@ -195,7 +196,8 @@ pub enum Error {
         /// Compressed bytes consumed before the feature was found.
         offset: u64,
         feature: &'static str,
-        advice: &'static str,
+        #[source]
+        advice: Message,
     },
 
     /// Reading the compressed file failed. The data itself may be intact.

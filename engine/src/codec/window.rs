@@ -54,6 +54,3 @@ impl Drop for Windows {
         self.available.fetch_add(self.share, Ordering::Relaxed);
     }
 }
-
-/// Advice in the error for windows that exceed the budget.
-pub(super) const ADVICE: &str = crate::error::Advice::RaiseMemoryForWindows.text();

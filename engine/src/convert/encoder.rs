@@ -8,6 +8,7 @@ use super::bounds::Bounds;
 use super::folders;
 use super::stored::{self, Ending};
 use crate::codec::Compression;
+use crate::error::Message;
 use crate::row::columns::Columns;
 use crate::row::parquet::{Layout, Writer};
 use crate::row::{Batch, OutputFormat, Value};
@@ -124,7 +125,7 @@ impl Encoder {
     }
 
     /// Encodes a batch, and appends the resulting records to `out`.
-    pub fn batch(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), String> {
+    pub fn batch(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), Message> {
         if batch.is_only_metadata() {
             if self.format == OutputFormat::Parquet {
                 self.metadata.push(batch.clone());
@@ -158,7 +159,7 @@ impl Encoder {
     }
 
     /// Appends the gathered batches to `out`, so that no record has both earlier and later rows.
-    pub fn flush(&mut self, out: &mut Vec<u8>) -> Result<(), String> {
+    pub fn flush(&mut self, out: &mut Vec<u8>) -> Result<(), Message> {
         let batches = std::mem::take(&mut self.gathered);
         self.gathered_bytes = 0;
         if let Some(whole) = Batch::concatenated(&batches) {
@@ -172,7 +173,7 @@ impl Encoder {
     }
 
     /// Stores a batch as one record for each folder, or else for each row.
-    fn store(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), String> {
+    fn store(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), Message> {
         if self.format == OutputFormat::Parquet
             && let Some(batches) = folders::divide(batch, &self.partition_by)
         {

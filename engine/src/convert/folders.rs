@@ -60,7 +60,7 @@ pub(super) fn of_part(part: &dyn Mapping, columns: &[String], format: OutputForm
                 _ => return None,
             };
 
-            let unfit = |why| Error::Unfit { format: format.name(), row: row.excerpt(), why };
+            let unfit = |why: String| Error::Unfit { format: format.name(), row: row.excerpt(), why: why.into() };
             result = add_path(row, columns, &mut path).map_err(unfit);
             Some(())
         });

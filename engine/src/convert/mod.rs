@@ -29,8 +29,8 @@ mod trail;
 use std::sync::Arc;
 
 use crate::codec::Compression;
-use crate::error::Advice;
 use crate::error::Error;
+use crate::error::{Advice, Message};
 use crate::graph::{Graph, Pass, Writes};
 use crate::input::Input;
 use crate::job::{AppJob, Context, Job, Options, Plan, Report, Steps, Target};
@@ -220,7 +220,7 @@ fn first_repeated(names: &[String]) -> Option<&String> {
 pub fn check_codec(format: OutputFormat, codec: Option<Compression>) -> Result<(), Error> {
     match (format, codec) {
         (OutputFormat::Parquet, Some(codec)) if !matches!(codec, Compression::Gzip | Compression::Zstd) => {
-            Err(Error::Usage(format!("Parquet output does not support {codec}; {}", Advice::UseSnappy)))
+            Err(Error::Setting(Message::advised(format!("Parquet output does not support {codec}"), Advice::UseSnappy)))
         }
         _ => Ok(()),
     }

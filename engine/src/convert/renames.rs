@@ -2,7 +2,7 @@
 //! whether the two are the same. The fields of each struct are compared likewise.
 
 use super::stored::Record;
-use crate::error::{Advice, Error};
+use crate::error::{Advice, Error, Message};
 use crate::format::records;
 use crate::row::OutputFormat;
 use crate::row::columns::Columns;
@@ -76,12 +76,12 @@ impl Comparison<'_> {
         if lacking.is_empty() || brought.is_empty() {
             return Ok(());
         }
-        Err(Error::Usage(format!(
-            "the job's rows lack the table's column {}, and bring the new column {}; {}",
+        let problem = format!(
+            "the job's rows lack the table's column {}, and bring the new column {}",
             list_names(&lacking),
-            list_names(&brought),
-            Advice::RenameOrNameNew
-        )))
+            list_names(&brought)
+        );
+        Err(Error::Setting(Message::advised(problem, Advice::RenameOrNameNew)))
     }
 
     fn check_inner_fields(&self, table: &Type, job: &Type, path: &str) -> Result<(), Error> {

@@ -9,7 +9,7 @@ use super::bounds::{Bounds, Rest};
 use super::stored::{Ending, Record};
 use super::trail::Trail;
 use crate::codec::Compression;
-use crate::error::Error;
+use crate::error::{Error, Message};
 use crate::format::records::{self, DAMAGED};
 use crate::graph::conversion::COLUMNS;
 use crate::job::Context;
@@ -178,7 +178,8 @@ impl Table<'_> {
         Ok(rest)
     }
 
-    fn unfit(&self, row: &Value<'_>, why: String) -> io::Error {
+    fn unfit(&self, row: &Value<'_>, why: impl Into<Message>) -> io::Error {
+        let why = why.into();
         io::Error::other(Error::Unfit { format: self.format.name(), row: row.excerpt(), why })
     }
 
@@ -371,7 +372,8 @@ impl Table<'_> {
             line.clear();
             let written = match self.format {
                 OutputFormat::Csv => {
-                    fields.arrange(&row).and_then(|cells| text::csv_row(&cells, self.escapes_formulas, &mut line))
+                    let cells = fields.arrange(&row).map_err(|why| self.unfit(&row, why))?;
+                    text::csv_row(&cells, self.escapes_formulas, &mut line)
                 }
                 _ => row.json(&mut line).map(|()| line.push(b'\n')),
             };

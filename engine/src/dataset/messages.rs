@@ -7,8 +7,8 @@ use crate::error::{Advice, Error, Message};
 use crate::graph::{Graph, Progress};
 use crate::job::{Observer, Phase};
 
-fn words_of(advice: Advice) -> &'static str {
-    match advice {
+fn words_of(advice: Advice) -> Option<&'static str> {
+    Some(match advice {
         Advice::NameEncoding => "if all inputs have another encoding, name it with Options::encoding",
         Advice::NameUtf16 => "if it is UTF-16, set Options::encoding to utf-16le or utf-16be",
         Advice::NameEncodingOrUseBytes => "name the encoding of the input with Options::encoding, or use bytes",
@@ -31,24 +31,22 @@ fn words_of(advice: Advice) -> &'static str {
          task's memory); raise it, or use fewer threads"
         }
         Advice::RaiseMemoryOrJoin => "raise Options::memory, or join it instead",
-        other => other.text(),
-    }
-}
-
-fn reworded(text: &str) -> String {
-    Message::read(text).worded(words_of)
+        _ => return None,
+    })
 }
 
 pub(super) fn reworded_error(error: Error) -> Error {
     match error {
-        Error::Usage(text) => Error::Usage(reworded(&text)),
+        Error::Setting(message) => Error::Setting(message.worded(words_of)),
+        Error::Unfit { format, row, why } => Error::Unfit { format, row, why: why.worded(words_of) },
         Error::BadRecord { name, offset, reason, excerpt } => {
-            Error::BadRecord { name, offset, reason: reworded(&reason), excerpt }
+            Error::BadRecord { name, offset, reason: reason.worded(words_of), excerpt }
         }
-        Error::Read { name, offset, source } if Message::read(&source.to_string()).has_advice() => {
-            let message = reworded(&source.to_string());
+        Error::Read { name, offset, source } if !Message::of(&source).advice().is_empty() => {
+            let message = Message::of(&source).worded(words_of);
             Error::Read { name, offset, source: io::Error::new(source.kind(), message) }
         }
+        Error::Binary { .. } => Error::Setting(error.message().worded(words_of)),
         other => other,
     }
 }
@@ -70,7 +68,10 @@ impl Observer for Reworded<'_> {
         self.0.advance(n);
     }
     fn note(&self, message: &str) {
-        self.0.note(&reworded(message));
+        self.0.note(message);
+    }
+    fn advise(&self, message: &Message) {
+        self.0.advise(&message.worded(words_of));
     }
     fn so_far(&self, task: &str, counters: &BTreeMap<String, i64>, status: Option<&str>) {
         self.0.so_far(task, counters, status);

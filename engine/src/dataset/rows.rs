@@ -95,7 +95,7 @@ impl<'l> Cells<'l> {
     #[inline(always)]
     fn put(self, value: Value<'static>) -> Cell {
         let Some(line) = self.line else { return Ok(value) };
-        value.plain(line).map_err(|e| Error(e.into()))?;
+        value.plain(line).map_err(|e| Error(String::from(e).into()))?;
         line.push(b'\t');
         Ok(Value::Null)
     }
@@ -328,7 +328,7 @@ parts!(SerializeStruct, serialize_field(name)
 parts!(SerializeMap, serialize_value()
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Error> {
         let mut name = Vec::new();
-        value(key)?.plain(&mut name).map_err(|e| Error(e.into()))?;
+        value(key)?.plain(&mut name).map_err(|e| Error(String::from(e).into()))?;
         self.names.push(name.into());
         Ok(())
     }

@@ -29,7 +29,7 @@ impl Accident {
             Self::CallsFailed { .. } => Advice::AllowFailures,
             Self::Unreadable | Self::EmptyInput => Advice::AllowEmpty,
         };
-        Message::default().fact(&format!("{self}; ")).advice(advice)
+        Message::advised(self.to_string(), advice)
     }
 
     /// Whether it fails only a job that would replace rows.

@@ -1,20 +1,20 @@
 //! The advice that messages give about a job's settings. Each front end has its own words for a setting: the command
 //! line's are here, Python's in `python/gristmill/_client/advice.py`, and those of Rust's Datasets in
-//! `dataset/messages.rs`.
+//! `dataset/messages.rs`, and those of the pages in `server/src/ui/advice.rs`.
 //!
-//! Released error types, logs and the API hold text, so a piece of advice travels as its whole sentence. Nodes of earlier
-//! releases send these sentences too: do not change one.
+//! The API and the Python package know a piece of advice by its name: do not rename one. Masters put
+//! `CorrectOrSkip` and `RetryJob` into their replicated state, so other words for these two need a feature level.
 
 use std::fmt;
 
-use serde::Serialize;
+use serde::de::IntoDeserializer as _;
+use serde::{Deserialize, Serialize};
 
 macro_rules! advice {
     ($($name:ident => $text:literal,)*) => {
         /// What the user can do about an error or a note. It is displayed in the words of the command line.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
         #[serde(rename_all = "snake_case")]
-        #[non_exhaustive]
         pub enum Advice {
             $(#[doc = $text] $name,)*
         }
@@ -106,7 +106,36 @@ advice! {
     UseFewerThreads => "fewer --threads need less",
     RaiseTaskMemory => "--task-memory, up to the worker's --code-memory",
     AllowNetwork => "the sandbox denies the network: add --network",
-    DenyNetwork => "--network: this worker does not allow network access",
+
+    // Commands for a cluster.
+    UploadFiles => "upload the files with `gristmill data put`, or correct the name",
+    RetryJob => "retry the job",
+    StartWorker => "start a worker that has the app",
+    SeeJobs => "see `gristmill jobs`",
+    SeeLogs => "see `gristmill job logs JOB`",
+    SeeAppHelp => "see `gristmill run APP --help`",
+    SeeApps => "see `gristmill apps`, or run masters of a build that has it",
+    SeeWorkers => "see `gristmill workers`",
+    SeePools => "see `gristmill worker pool ls`",
+    DrainWorker => "drain it with `gristmill worker drain`",
+    SeeUsers => "see `gristmill user ls`",
+    SeeRoles => "see `gristmill role ls`",
+    LogIn => "log in with `gristmill login`",
+    ChangePassword => "change it with `gristmill passwd`",
+}
+
+impl Advice {
+    /// Its name in the API, such as `skip_bad_records`.
+    pub fn name(self) -> String {
+        let name = serde_json::to_value(self).unwrap_or_default();
+        name.as_str().unwrap_or_default().into()
+    }
+
+    /// The reverse of [`Advice::name`]. `None` for the advice of a later release.
+    pub fn named(name: &str) -> Option<Self> {
+        let advice: Result<Self, serde::de::value::Error> = Self::deserialize(name.into_deserializer());
+        advice.ok()
+    }
 }
 
 impl fmt::Display for Advice {

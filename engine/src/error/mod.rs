@@ -14,7 +14,6 @@ use std::path::{Path, PathBuf};
 use crate::scratch;
 pub use accident::Accident;
 pub use advice::Advice;
-#[doc(hidden)]
 pub use flags::flags_problem;
 pub use message::{Message, Place};
 
@@ -36,7 +35,7 @@ pub enum Error {
         source: io::Error,
     },
     /// An input is binary data, such as an archive or an image, but the job reads text.
-    #[error("{name} is binary data, not text; unpack or convert it, {}; {}", Advice::ReadMediaWhole, Advice::NameUtf16)]
+    #[error("{}", binary_input(name))]
     Binary {
         /// The input's name.
         name: String,
@@ -80,7 +79,7 @@ pub enum Error {
         /// Offset of the record in the (decompressed) input, in bytes.
         offset: u64,
         /// The app's reason.
-        reason: String,
+        reason: Message,
         /// The record's first bytes, escaped.
         excerpt: String,
     },
@@ -92,7 +91,7 @@ pub enum Error {
         /// The start of the row, as JSON.
         row: String,
         /// What is wrong with it.
-        why: String,
+        why: Message,
     },
     /// The app panicked.
     #[error("the app panicked in {phase} ({place}): {message}")]
@@ -133,7 +132,7 @@ pub enum Error {
         /// The table's folder or URL.
         table: PathBuf,
         /// The reason, and what to do.
-        why: String,
+        why: Message,
     },
     /// A file of the output or of scratch cannot be written.
     #[error("cannot {action} {}: {source}", path.display())]
@@ -157,47 +156,49 @@ pub enum Error {
     /// The options conflict with each other or with the app.
     #[error("{0}")]
     Usage(String),
+    /// A setting does not suit the job's data or its other settings. The advice names the setting.
+    #[error(transparent)]
+    Setting(Message),
     /// The job was asked to stop.
     #[error("interrupted; nothing was written")]
     Interrupted,
 }
 
-/// The advice in the message for an output that already exists.
-pub const OUTPUT_CHOICES: &str = Advice::ChooseHowToWrite.text();
-/// The end of the error message when `--overwrite` targets one partition of a table.
-pub const PARTITION_CHOICE: &str = "--overwrite leaves it alone; to replace a partition, write to its table with --partition-by and --replace-partitions";
-
 impl Error {
-    /// The error as facts and advice, for a front end to word.
+    /// The error in the words of the command line, with its advice and its place.
+    #[doc(hidden)]
     pub fn message(&self) -> Message {
-        let facts = |text: String| Message::default().fact(&text);
-        match self {
+        let message = match self {
             Self::BadRecord { name, offset, reason, excerpt } => {
-                let what = format!("bad record in {name} at byte {offset}: {reason}");
-                Message::read(&what)
-                    .fact(&format!("; it begins with '{excerpt}' ("))
-                    .advice(Advice::SkipBadRecords)
-                    .fact(")")
+                let what = Message::from(format!("bad record in {name} at byte {offset}: ")) + reason;
+                what + format!("; it begins with '{excerpt}' (") + Advice::SkipBadRecords + ")"
+            }
+            Self::Unfit { format, row, why } => {
+                Message::from(format!("cannot write the row {row} as {format}: ")) + why
             }
             Self::OutputExists(path) => {
-                facts(format!("output {} exists; ", path.display())).advice(Advice::ChooseHowToWrite)
+                Message::advised(format!("output {} exists", path.display()), Advice::ChooseHowToWrite)
             }
             Self::NotAnOutput(path) => {
                 let what = format!("{} is not the output of a job (it has no _SUCCESS), so ", path.display());
-                let message = facts(what).advice(Advice::OverwriteSpares).fact("; ");
+                let message = Message::from(what) + Advice::OverwriteSpares + "; ";
                 if is_partition_folder(path) {
-                    return message.advice(Advice::ReplacePartition);
+                    message + Advice::ReplacePartition
+                } else {
+                    message + "remove it yourself"
                 }
-                message.fact("remove it yourself")
             }
+            Self::Table { table, why } => Message::from(format!("cannot add to {}: ", table.display())) + why,
+            Self::Setting(message) => message.clone(),
+            Self::Binary { name } => binary_input(name),
             Self::Accident(accident) => accident.message(),
-            Self::Input(_) => facts(self.to_string()),
-            _ => Message::read(&self.to_string()),
-        }
+            Self::Code(failed) => failed.message(),
+            _ => Message::of(self),
+        };
+        message.at(self.place())
     }
 
-    /// The file or folder that the error is about, if there is one.
-    pub fn place(&self) -> Option<Place> {
+    fn place(&self) -> Place {
         let (path, offset) = match self {
             Self::Open { name, .. } | Self::Binary { name } | Self::Ragged { name, .. } => (name.clone(), None),
             Self::Read { name, offset, .. } | Self::Shrank { name, offset } | Self::BadRecord { name, offset, .. } => {
@@ -214,21 +215,22 @@ impl Error {
                 | input::Error::Folder { path, .. }
                 | input::Error::Metadata { path, .. },
             ) => (path.display().to_string(), None),
-            _ => return None,
+            _ => return Place::default(),
         };
-        Some(Place { path, offset })
-    }
-
-    /// The error in the words of the command line.
-    pub fn for_command_line(&self) -> String {
-        self.message().to_string()
+        let reason = match self {
+            Self::BadRecord { reason, .. } => Some(reason.to_string()),
+            Self::Read { source, .. } => Some(source.to_string()),
+            _ => None,
+        };
+        Place { path: Some(path), offset, reason, ..Place::default() }
     }
 
     /// Removes the advice to skip a bad record from the error, for jobs that cannot skip any.
     pub fn without_skipping(self) -> Self {
         let Self::BadRecord { name, offset, reason, excerpt } = self else { return self };
-        let place = format!(" at a bad record in {name} at byte {offset}");
-        let what = format!("{reason}; it begins with '{excerpt}'");
+        let position = Message::from(format!(" at a bad record in {name} at byte {offset}"));
+        let place = position.at(Place { path: Some(name), offset: Some(offset), ..Place::default() });
+        let what = reason + format!("; it begins with '{excerpt}'");
         Self::Code(Box::new(CodeFailed {
             task: "map".into(),
             attempts: 1,
@@ -238,6 +240,11 @@ impl Error {
             again: None,
         }))
     }
+}
+
+fn binary_input(name: &str) -> Message {
+    let problem = Message::from(format!("{name} is binary data, not text; unpack or convert it, "));
+    problem + Advice::ReadMediaWhole + "; " + Advice::NameUtf16
 }
 
 /// Whether the path ends in a name such as `year=2026`.
@@ -254,25 +261,35 @@ impl From<scratch::Error> for io::Error {
 
 /// User code failed in every allowed attempt at a task.
 #[derive(Debug, thiserror::Error)]
-#[error(
-    "{task} failed{}{place}: {what}{}{}",
-    if *attempts > 1 { format!(" {attempts} times, the last") } else { String::new() },
-    stderr_suffix(what, words),
-    again.as_ref().map_or(String::new(), |again| format!("; repeat it with: {again}"))
-)]
+#[error("{}", self.message())]
 pub struct CodeFailed {
     /// The task.
     pub task: String,
     /// Number of attempts.
     pub attempts: u32,
     /// Where in the task's input the failure happened, as in " in a.txt near byte 10"; empty if unknown.
-    pub place: String,
+    pub place: Message,
     /// Description of the failure.
-    pub what: String,
+    pub what: Message,
     /// The last lines that the code wrote to standard error.
     pub words: Vec<String>,
     /// A command with which the user can reproduce the last attempt.
     pub again: Option<String>,
+}
+
+impl CodeFailed {
+    fn message(&self) -> Message {
+        let Self { task, attempts, place, what, words, again } = self;
+        let mut message = Message::from(format!("{task} failed"));
+        if *attempts > 1 {
+            message = message + format!(" {attempts} times, the last");
+        }
+        message = message + place + ": " + what + stderr_suffix(what, words);
+        if let Some(again) = again {
+            message = message + format!("; repeat it with: {again}");
+        }
+        message.at(Place { task: Some(task.clone()), reason: Some(what.to_string()), ..Place::default() })
+    }
 }
 
 /// Formats the last line of standard error as a suffix for an error message. Returns an empty string if the description

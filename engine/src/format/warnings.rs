@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use crate::error::{Advice, excerpt};
+use crate::error::{Advice, Message, excerpt};
 use crate::sync::lock;
 
 /// A sign that an input may have been misread.
@@ -73,7 +73,7 @@ impl InputWarnings {
     }
 
     /// The notes for the user. `names` are the names of all inputs.
-    pub(crate) fn notes(&self, names: &[String]) -> Vec<String> {
+    pub(crate) fn notes(&self, names: &[String]) -> Vec<Message> {
         let details = lock(&self.details);
         let note = |(warning, text): (usize, &str)| {
             let input = self.first[warning].load(Ordering::Relaxed);
@@ -81,7 +81,11 @@ impl InputWarnings {
             let name = names.get(input as usize)?;
             let text = text.replace("{}", detail);
             let advice = ADVICE.iter().find(|(other, _)| *other as usize == warning);
-            Some(format!("{name} {text}{}", advice.map_or("", |(_, advice)| advice.text())))
+            let note = Message::from(format!("{name} {text}"));
+            Some(match advice {
+                Some((_, advice)) => note + *advice,
+                None => note,
+            })
         };
         NOTES.into_iter().enumerate().filter_map(note).collect()
     }

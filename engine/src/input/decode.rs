@@ -15,8 +15,7 @@ use super::load::{Content, Loaded, Visit};
 use crate::codec::charset::{Encoding, Recoded, has_wide_characters};
 use crate::codec::window::Windows;
 use crate::codec::{Compression, Decoder, HEAD, detect, has_parquet_magic, is_binary, needs_longer_head};
-use crate::error::Advice;
-use crate::error::Error;
+use crate::error::{Advice, Error, Message};
 use crate::format::chunk::{Chunk, Format};
 use crate::format::csv::{BadQuote, FirstHeader, SEARCH_BYTES};
 use crate::format::json::{self, Relined};
@@ -188,12 +187,13 @@ impl ReadOptions {
     fn check_text(&self, name: &str, head: &[u8], encoding: Option<Encoding>) -> Result<(), Error> {
         if has_parquet_magic(head) {
             let rule = "is read only from a file or a bucket, without further compression";
-            return Err(Error::Usage(format!("{name} is a Parquet file, which {rule}, {}", Advice::NameNoFormat)));
+            let problem = format!("{name} is a Parquet file, which {rule}, ");
+            return Err(Error::Setting(Message::from(problem) + Advice::NameNoFormat));
         }
 
         // Records of one character that end in NUL look like UTF-16.
         if encoding.is_none() && self.format != Format::Nul && has_wide_characters(head) {
-            let message = format!("it has NUL bytes between its characters; {}", Advice::NameUtf16);
+            let message = Message::advised("it has NUL bytes between its characters", Advice::NameUtf16);
             let source = io::Error::new(io::ErrorKind::InvalidData, message);
             return Err(Error::Read { name: name.into(), offset: 0, source });
         }
@@ -426,7 +426,7 @@ impl ReadOptions {
     }
 
     /// Notes for the user about the text that was read. `names` are the names of all inputs.
-    pub(crate) fn notes(&self, names: &[String]) -> Vec<String> {
+    pub(crate) fn notes(&self, names: &[String]) -> Vec<Message> {
         self.warnings.notes(names)
     }
 }
@@ -493,7 +493,8 @@ fn check_quotes(chunk: &Chunk<'_>) -> Result<(), Error> {
         BadQuote::Unclosed => "has no closing quote within 16 MiB",
         BadQuote::TextAfter => "has text after its closing quote",
     };
-    let message = format!("the cell that begins there with a quote {fault}; correct it, or {}", Advice::ChooseQuoting);
+    let problem = format!("the cell that begins there with a quote {fault}; correct it, or ");
+    let message = Message::from(problem) + Advice::ChooseQuoting;
     let name = chunk.input_name().into();
     let offset = chunk.offset() + position as u64;
     Err(Error::Read { name, offset, source: io::Error::new(io::ErrorKind::InvalidData, message) })

@@ -9,7 +9,7 @@ use super::decode::{Named, ReadOptions, is_damage};
 use super::load::{Content, Loaded, Visit};
 use super::sample::{Extent, Records};
 use crate::codec::has_parquet_magic;
-use crate::error::Error;
+use crate::error::{Error, Message};
 use crate::format::Format;
 use crate::format::warnings::InputWarning;
 use crate::row::parquet::Reader;
@@ -253,7 +253,7 @@ impl ReadOptions {
     /// Appends each row as a line of JSON, or as the plain text of its only column.
     fn write_lines(&self, batch: &Batch, out: &mut Vec<u8>) -> io::Result<()> {
         let is_plain = self.writes_plain_text();
-        let invalid = |reason: String| io::Error::new(io::ErrorKind::InvalidData, reason);
+        let invalid = |reason: Message| io::Error::new(io::ErrorKind::InvalidData, reason);
 
         for row in batch.rows() {
             let row = row.map_err(invalid)?;

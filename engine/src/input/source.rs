@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicBool;
 
 use super::load::{Loader, Sources, Visit};
 use super::sample::{Extent, Records, Sampled as _};
-use crate::error::Error;
+use crate::error::{Error, Message};
 use crate::format::chunk::{Format, InputId};
 use crate::stats::BadRecord;
 
@@ -57,7 +57,7 @@ pub(crate) trait InputSource: Sync {
     }
 
     /// Notes for the user about the inputs that were read.
-    fn notes(&self) -> Vec<String> {
+    fn notes(&self) -> Vec<Message> {
         Vec::new()
     }
 
@@ -96,7 +96,7 @@ impl InputSource for Sources {
     fn samples_remotely(&self) -> bool {
         self.parallel_reads() > 1
     }
-    fn notes(&self) -> Vec<String> {
+    fn notes(&self) -> Vec<Message> {
         self.reading.notes(&self.names)
     }
     fn release_pinned(&self) {

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::app::Chunk;
 use crate::error::{Error, excerpt};
-use crate::stats::BadRecord;
+use crate::stats::{BadRecord, reason_of};
 use crate::sync::lock;
 
 /// The sort key of a bad record: its unit, its input, its offset, and its index among the bad records of its chunk.
@@ -106,7 +106,7 @@ impl BadRecords {
         let first = lock(&self.first);
         let Some(LocatedRecord { input, offset, reason, record, .. }) = self.fatal(&first) else { return Ok(()) };
         let name = input.clone();
-        let reason = reason.clone();
+        let reason = reason_of(reason, record);
         let excerpt = excerpt(record);
         Err(Error::BadRecord { name, offset: *offset, reason, excerpt })
     }
@@ -141,6 +141,7 @@ pub(crate) fn error_of(lines: &[u8], number: usize) -> Option<Error> {
     let line = lines.split(|byte| *byte == b'\n').nth(number)?;
     let Line { input: name, offset, reason, record } = serde_json::from_slice(line).ok()?;
     let record = unescaped(&record);
+    let reason = reason_of(&reason, &record);
     Some(Error::BadRecord { name, offset, reason, excerpt: excerpt(&record) })
 }
 

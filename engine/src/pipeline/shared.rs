@@ -300,7 +300,7 @@ impl<'r> Shared<'r> {
     /// Reports the notes about the inputs, and returns the result. All parts must be complete.
     pub(super) fn finished(&self, parts: Vec<PartSummary>) -> Result<Finished, Error> {
         for note in &self.source.notes() {
-            self.context.observer.note(note);
+            self.context.observer.advise(note);
         }
 
         let tally = lock(&self.tally);

@@ -7,11 +7,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use super::{SECOND, Value, calendar, start_of};
+use crate::error::{Advice, Message};
 use crate::format::csv::written::{needs_apostrophe, needs_quotes};
 
 /// The end of a message about text in another encoding.
-pub(crate) fn not_utf8() -> String {
-    format!("text that is not UTF-8; {}", crate::error::Advice::NameEncodingOrUseBytes)
+pub(crate) fn not_utf8() -> Message {
+    Message::advised("text that is not UTF-8", Advice::NameEncodingOrUseBytes)
 }
 
 /// Appends formatted text. Writing to a vector cannot fail.
@@ -23,7 +24,7 @@ macro_rules! put {
 
 impl Value<'_> {
     /// Appends the value as JSON. Fails if JSON cannot represent it.
-    pub(crate) fn json(&self, out: &mut Vec<u8>) -> Result<(), String> {
+    pub(crate) fn json(&self, out: &mut Vec<u8>) -> Result<(), Message> {
         match self {
             Self::Null => out.extend_from_slice(b"null"),
             Self::Float(x) if x.is_nan() => out.extend_from_slice(b"null"),
@@ -46,7 +47,7 @@ impl Value<'_> {
     }
 
     /// Appends the value as text without quotes or escapes. Nested values are JSON.
-    pub(crate) fn plain(&self, out: &mut Vec<u8>) -> Result<(), String> {
+    pub(crate) fn plain(&self, out: &mut Vec<u8>) -> Result<(), Message> {
         match self {
             Self::Null => {}
             Self::Bool(flag) => put!(out, "{flag}"),
@@ -91,10 +92,10 @@ impl Value<'_> {
     }
 
     /// Appends the value as a cell of CSV. A missing value is an empty cell, and empty text is `""`.
-    fn cell(&self, escapes_formulas: bool, out: &mut Vec<u8>) -> Result<(), String> {
+    fn cell(&self, escapes_formulas: bool, out: &mut Vec<u8>) -> Result<(), Message> {
         let start = out.len();
         self.plain(out)?;
-        let text = str::from_utf8(&out[start..]).map_err(|_| format!("it has {}", not_utf8()))?;
+        let text = str::from_utf8(&out[start..]).map_err(|_| Message::from("it has ") + not_utf8())?;
 
         // Base64 may begin with a plus sign.
         let is_text = matches!(self, Self::Text(_) | Self::Bytes(_));
@@ -119,7 +120,7 @@ impl Value<'_> {
 }
 
 /// Appends a row of CSV.
-pub(crate) fn csv_row(cells: &[&Value<'_>], escapes_formulas: bool, out: &mut Vec<u8>) -> Result<(), String> {
+pub(crate) fn csv_row(cells: &[&Value<'_>], escapes_formulas: bool, out: &mut Vec<u8>) -> Result<(), Message> {
     // Quote the first cell of an all-null row: readers skip empty lines, and some skip lines with only separators.
     if cells.iter().all(|cell| **cell == Value::Null) {
         out.extend_from_slice(b"\"\"");
@@ -154,8 +155,8 @@ fn write_enclosed<T>(
     [open, close]: [u8; 2],
     items: &[T],
     out: &mut Vec<u8>,
-    write: impl Fn(&T, &mut Vec<u8>) -> Result<(), String>,
-) -> Result<(), String> {
+    write: impl Fn(&T, &mut Vec<u8>) -> Result<(), Message>,
+) -> Result<(), Message> {
     out.push(open);
     for (n, item) in items.iter().enumerate() {
         if n > 0 {
@@ -168,7 +169,7 @@ fn write_enclosed<T>(
 }
 
 /// Appends a JSON string.
-fn write_string(text: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
+fn write_string(text: &[u8], out: &mut Vec<u8>) -> Result<(), Message> {
     match str::from_utf8(text) {
         Ok(text) => serde_json::to_writer(out, text).map_err(|e| e.to_string()),
         Err(_) => write_string_with_surrogates(text, out),
@@ -177,7 +178,7 @@ fn write_string(text: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
 
 /// Writes each lone surrogate, which Python encodes like an ordinary character, as a `\u` escape. `serde_json` cannot.
 #[cold]
-fn write_string_with_surrogates(mut text: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
+fn write_string_with_surrogates(mut text: &[u8], out: &mut Vec<u8>) -> Result<(), Message> {
     out.push(b'"');
     loop {
         let valid = text.utf8_chunks().next().map_or("", |chunk| chunk.valid());
@@ -197,7 +198,7 @@ fn write_string_with_surrogates(mut text: &[u8], out: &mut Vec<u8>) -> Result<()
                 put!(out, "\\u{surrogate:04x}");
                 text = &text[valid.len() + 3..];
             }
-            _ => return Err(format!("it has {}", not_utf8())),
+            _ => return Err(Message::from("it has ") + not_utf8()),
         }
     }
 

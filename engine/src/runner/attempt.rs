@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::processed::Processed;
 use super::text::{LONGEST_LINE, Shape};
 use super::{Attempt, BadRecord, Counters, Failed, RangeRequest, Runner, Session, TakeFile};
-use crate::error::{CodeFailed, Error, stderr_suffix};
+use crate::error::{CodeFailed, Error, Message, stderr_suffix};
 use crate::format::Format;
 use crate::input::PartitionCell;
 use crate::report::Context;
@@ -145,7 +145,7 @@ impl<'w> Work<'w> {
             };
             if *line_len > LONGEST_LINE {
                 let what = format!("it wrote a line of more than {} MiB", LONGEST_LINE >> 20);
-                return Err(AttemptError::Code(Failed { what, words: Vec::new() }));
+                return Err(AttemptError::Code(Failed { what: what.into(), words: Vec::new() }));
             }
         }
 
@@ -269,11 +269,11 @@ pub(crate) fn until_done<'r, T>(
     runner: &'r dyn Runner,
     mut attempt: Attempt<'r>,
     max_attempts: Option<u32>,
-    mut run_attempt: impl FnMut(&Attempt<'r>, &mut String) -> Result<T, AttemptError>,
+    mut run_attempt: impl FnMut(&Attempt<'r>, &mut Message) -> Result<T, AttemptError>,
     mut input: Option<impl FnMut(&mut dyn Write) -> Result<(), Error>>,
 ) -> Result<T, Error> {
     loop {
-        let mut place = String::new();
+        let mut place = Message::default();
         let failed = match run_attempt(&attempt, &mut place) {
             Ok(done) => return Ok(done),
             Err(AttemptError::Job(error)) => return Err(error),
@@ -283,7 +283,8 @@ pub(crate) fn until_done<'r, T>(
         let precaution = if max_attempts.is_some() { runner.precaution(&attempt) } else { None };
         attempt.id = attempt.id.wrapping_add(1);
         if let Some(precaution) = precaution {
-            attempt.observer.note(&format!("{attempt} repeats its calls {precaution}: {}", failed.what));
+            let note = Message::from(format!("{attempt} repeats its calls {precaution}: "));
+            attempt.observer.advise(&(note + failed.what));
             continue;
         }
 
@@ -293,8 +294,8 @@ pub(crate) fn until_done<'r, T>(
             let reason = &failed.what;
             let stderr = stderr_suffix(reason, &failed.words);
             let number = attempt.number;
-            let note = format!("{attempt}: attempt {number} of {max_attempts} failed{place}: {reason}{stderr}");
-            attempt.observer.note(&note);
+            let note = Message::from(format!("{attempt}: attempt {number} of {max_attempts} failed{place}: "));
+            attempt.observer.advise(&(note + reason + stderr));
             continue;
         }
 

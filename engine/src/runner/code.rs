@@ -15,7 +15,7 @@ use super::mapped::Mapped;
 use super::splits::Splits;
 use super::text::{Fields, PairSeparator, Shape, Text, lines, whole_lines};
 use super::{Attempt, Counters, SplitOf, Stage};
-use crate::error::{Error, excerpt};
+use crate::error::{Error, Message, excerpt};
 use crate::format::chunk::Format;
 use crate::format::records;
 use crate::input::load::Loader;
@@ -339,7 +339,7 @@ impl<'c> UserCodeRun<'c> {
     /// Runs all of `input` through the code of a stage. Returns its output and its counters.
     pub(super) fn run_stage<'s>(&'s self, attempt: Attempt<'s>, input: &Spool) -> Result<(Spool, Counters), Error> {
         let mut written = self.spool(self.memory_per_thread());
-        let run_attempt = |attempt: &Attempt<'s>, place: &mut String| {
+        let run_attempt = |attempt: &Attempt<'s>, place: &mut Message| {
             written.clear();
             let mut work = Work::begin(&*self.job.runner, attempt, self.context, &self.halt, &|_| (), &self.job.shape)?;
             work.set_memory(self.memory_per_thread());
@@ -362,7 +362,7 @@ impl<'c> UserCodeRun<'c> {
                 if let Shape::Text(text) = &self.job.shape {
                     let key = key_before(input, text, work.read())?;
                     let key = key.map_or(String::new(), |key| format!(" (last key: {key})"));
-                    *place = format!(" after {} of {} bytes of its input{key}", work.read(), input.len());
+                    *place = format!(" after {} of {} bytes of its input{key}", work.read(), input.len()).into();
                 }
             }
             done
@@ -463,6 +463,9 @@ impl Observer for UserCodeRun<'_> {
     }
     fn note(&self, message: &str) {
         self.context.observer.note(message);
+    }
+    fn advise(&self, message: &Message) {
+        self.context.observer.advise(message);
     }
 }
 

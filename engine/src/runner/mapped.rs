@@ -19,7 +19,7 @@ use super::text::{AfterSort, Shape, ShuffleApp, Text, whole_lines};
 use super::{Attempt, BATCHES, BadRecord, Counters, RangeRequest, SplitOf, Stage, open_files, ties};
 use super::{FileEnd, traced};
 use crate::convert::Trailer;
-use crate::error::Error;
+use crate::error::{Error, Message, Place};
 use crate::exec::Inline;
 use crate::format::chunk::{Chunk, Format, InputId};
 use crate::input::PartitionCell;
@@ -173,7 +173,7 @@ impl<'m> Mapped<'m> {
         let processed = Processed::new(code.context.observer, self.input, n);
         let loader = RefCell::default();
         let read_wanted = |wanted: RangeRequest| wanted.read(self.input, n, &mut loader.borrow_mut());
-        let run_attempt = |attempt: &Attempt<'m>, place: &mut String| {
+        let run_attempt = |attempt: &Attempt<'m>, place: &mut Message| {
             written.clear();
             current_block.set((0, 0));
             let mut work =
@@ -302,7 +302,7 @@ impl<'m> Mapped<'m> {
 
     /// Describes, for an error message, where a mapper was after reading `read` bytes. `current` is the block being
     /// sent.
-    fn describe_position(&self, format: Format, read: u64, current: BlockBase, bases: &[BlockBase]) -> String {
+    fn describe_position(&self, format: Format, read: u64, current: BlockBase, bases: &[BlockBase]) -> Message {
         // The code may still be reading an earlier file than the one being sent.
         let BlockBase { input, offset, sent_before } = match block_at(bases, read) {
             Some(earlier) if earlier.input != current.input => earlier,
@@ -310,14 +310,16 @@ impl<'m> Mapped<'m> {
         };
 
         let name = &self.input.names()[input as usize];
+        let place = Place { path: Some(name.clone()), ..Place::default() };
         if self.code.job.reads_records {
             // A dataset's files are internal, so their names would not help the user.
-            String::new()
+            Message::default()
         } else if format.is_lines() {
-            format!(" in {name} near byte {}", (offset + read).saturating_sub(sent_before))
+            let offset = (offset + read).saturating_sub(sent_before);
+            Message::from(format!(" in {name} near byte {offset}")).at(Place { offset: Some(offset), ..place })
         } else {
             // Records of other formats are re-encoded for the code, so its offsets do not match the file's.
-            format!(" in {name}")
+            Message::from(format!(" in {name}")).at(place)
         }
     }
 
@@ -335,7 +337,7 @@ impl<'m> Mapped<'m> {
         Ok(encoded)
     }
 
-    fn unreadable(&self, input: InputId, reason: String) -> Error {
+    fn unreadable(&self, input: InputId, reason: Message) -> Error {
         let source = io::Error::new(io::ErrorKind::InvalidData, reason);
         Error::Read { name: self.input.names()[input as usize].clone(), offset: 0, source }
     }
@@ -718,7 +720,7 @@ impl InputSource for Mapped<'_> {
     fn known_bytes(&self) -> u64 {
         self.input.known_bytes()
     }
-    fn notes(&self) -> Vec<String> {
+    fn notes(&self) -> Vec<Message> {
         self.input.notes()
     }
     fn bad_records(&self, unit: u64) -> Vec<(InputId, &str, BadRecord)> {

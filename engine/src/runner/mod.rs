@@ -54,7 +54,7 @@ pub use open_files::RangeRequest;
 pub use text::{Fields, MapperInput, PairFields, PairSeparator, Shape, Text, Written};
 
 use crate::app::{Delimiter, Format};
-use crate::error::Error;
+use crate::error::{Error, Message};
 use crate::job::sharing::Sharing;
 use crate::mem::digest::Digest;
 use crate::pipeline::even_share;
@@ -145,7 +145,7 @@ impl fmt::Display for Attempt<'_> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Failed {
     /// Description of the failure, as in "it exited with code 1".
-    pub what: String,
+    pub what: Message,
     /// The last lines that the code wrote to standard error.
     pub words: Vec<String>,
 }
@@ -292,7 +292,7 @@ pub trait EncodeBatch {
     ///
     /// # Errors
     /// Fails if a row cannot be converted for the code.
-    fn encode(&self, batch: &Batch, observer: &dyn Observer, out: &mut Vec<u8>) -> Result<(), String>;
+    fn encode(&self, batch: &Batch, observer: &dyn Observer, out: &mut Vec<u8>) -> Result<(), Message>;
 }
 
 /// Receives a file that user code left for the job's output: its path there, and its content.

@@ -3,7 +3,7 @@
 use std::sync::atomic::AtomicBool;
 
 use super::text::{MapperInput, PairFields, lines};
-use crate::error::Error;
+use crate::error::{Error, Message};
 use crate::format::BYTE_ORDER_MARK;
 use crate::format::chunk::{Chunk, Csv, Format, InputId};
 use crate::input::PartitionCell;
@@ -82,7 +82,7 @@ pub(crate) trait Splits: Sync {
     fn is_shared(&self, n: u32) -> bool;
 
     /// See [`InputSource::notes`].
-    fn notes(&self) -> Vec<String>;
+    fn notes(&self) -> Vec<Message>;
 }
 
 /// Files of this machine, with the ranges of each map task.
@@ -129,7 +129,7 @@ impl Splits for Local<'_> {
         let [range] = self.splits[n as usize][..] else { return false };
         self.is_rereadable(n) && self.sources.access[range.input as usize] == Access::Stream
     }
-    fn notes(&self) -> Vec<String> {
+    fn notes(&self) -> Vec<Message> {
         self.sources.notes()
     }
 }
@@ -176,7 +176,7 @@ impl Splits for TaskSplits<'_> {
         let [range] = self.splits[n as usize] else { return false };
         self.input.access(range.object) == Some(Access::Stream)
     }
-    fn notes(&self) -> Vec<String> {
+    fn notes(&self) -> Vec<Message> {
         self.input.notes()
     }
 }

@@ -8,6 +8,8 @@ pub mod intake;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
+use crate::codec::charset::check_utf8;
+use crate::error::Message;
 use crate::format::chunk::Chunk;
 
 /// Counters of user code: sums by name.
@@ -30,6 +32,15 @@ pub struct BadRecord {
     pub reason: String,
     /// Its bytes.
     pub record: Vec<u8>,
+}
+
+/// The reason of a bad record, with its advice. Apps give reasons as text, and lists of bad records store that text. Only
+/// the engine's own check of the encoding has advice, so this repeats that check.
+pub fn reason_of(reason: &str, record: &[u8]) -> Message {
+    match check_utf8(record) {
+        Err(error) if error.to_string() == reason => error.message(),
+        _ => reason.into(),
+    }
 }
 
 /// Maximum number of bad records that a job may skip. Bounds memory.

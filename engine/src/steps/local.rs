@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::flags::KEPT_APART;
 use super::{Call, MemoryDataset, Outcome, Progress, Steps, Writes};
-use crate::error::Error;
+use crate::error::{Error, Message};
 use crate::graph::conversion::ROWS;
 use crate::input::{self, Input, Source};
 use crate::job::map_only::even_chunk;
@@ -285,6 +285,7 @@ impl Passes<'_> {
                 Error::Panic { phase, place: format!("{}, {place}", call.label), message }
             }
             Error::Usage(e) => Error::Usage(format!("{}: {e}", call.label)),
+            Error::Setting(e) => Error::Setting(Message::from(format!("{}: ", call.label)) + e),
             e => e,
         })?;
 

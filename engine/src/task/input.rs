@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, Weak};
 use super::Objects;
 use super::excerpt::{Excerpt, Remote};
 use super::plan::{Object, Range};
-use crate::error::Error;
+use crate::error::{Error, Message};
 use crate::format::chunk::Format;
 use crate::format::csv::SEARCH_BYTES;
 use crate::input::PartitionCell;
@@ -481,7 +481,7 @@ impl InputSource for TaskInput<'_> {
         sample(&stretches, &self.reading, extent, self)
     }
 
-    fn notes(&self) -> Vec<String> {
+    fn notes(&self) -> Vec<Message> {
         self.reading.notes(&self.names)
     }
 

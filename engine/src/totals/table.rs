@@ -41,7 +41,7 @@ impl Columns for Batch {
 
     fn cells(&self, name: &str) -> Result<Column<'_>, String> {
         match position(self, name) {
-            Some(n) => self.column(n),
+            Some(n) => Ok(self.column(n)?),
             None => Ok(Column::Values(vec![Value::Null; Batch::len(self)])),
         }
     }

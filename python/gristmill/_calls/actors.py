@@ -72,6 +72,21 @@ class ActorConfig(NamedTuple):
 class Crash(Exception):
     """The actor's interpreter died while it was processing a piece."""
 
+    def __init__(self, payload: bytes) -> None:
+        crash = json.loads(payload)
+        super().__init__(crash["what"])
+        self.advice = crash["advice"]
+
+    def after(self, context: str) -> UserError:
+        """An error with this context before the message."""
+        shift = len(context.encode())
+        error = UserError(f"{context}{self}")
+        error.advice = [
+            (name, {"start": span["start"] + shift, "end": span["end"] + shift})
+            for name, span in self.advice
+        ]
+        return error
+
 
 def calls_in(outcomes: list[Outcome]) -> int:
     return sum(outcome.calls for outcome in outcomes)
@@ -362,7 +377,7 @@ class Actors(Window):
         answer = self.ask(Site.ACTORS, pending.number, min_waiting)
         self.actor_count = answer.interpreters
         if answer.kind is Answer.CRASH:
-            raise Crash(bytes(answer.payload).decode())
+            raise Crash(bytes(answer.payload))
         if answer.kind is Answer.FAILURE:
             self.abandon()
             failure = json.loads(bytes(answer.payload))
@@ -485,16 +500,17 @@ class Actors(Window):
                 return self.streamed(pending, outcome)
             except Crash as crash:
                 or_timeout = ", or exceeded its time limit" if self.user_function.timeout else ""
-                reason = f"the function crashed its interpreter{or_timeout}: {crash}"
+                error = crash.after(f"the function crashed its interpreter{or_timeout}: ")
 
         record = unpacked(item.data)
         self.task.position.current = record
         if not self.user_function.skips:
-            raise UserError(reason)
+            raise error
 
         if self.user_function.is_divisible and len(record) > 1:
             return self.call_halves(record, item.file)
 
+        reason = str(error)
         self.crashed_records += 1
         check_failures(self.user_function, self.crashed_records, self.rows_added, reason)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Literal, TypedDict
+from typing import Mapping, Sequence, Literal, TypedDict
 
 
 class UserError(Exception):
@@ -14,6 +14,8 @@ class UserError(Exception):
     # What the action may change to run again, or "". `details` must fit into JSON.
     caused_by = ""
     details: object = None
+    # For a message that quotes the program: see `Failure.advice`.
+    advice: Sequence[tuple[str, Mapping[str, int]]] = ()
 
 
 class Unstorable(UserError):
@@ -47,10 +49,23 @@ class BoundToTask(TypeError):
     """
 
 
+class Place(TypedDict, total=False):
+    """Mirrors `Place` in engine/src/error/message.rs."""
+
+    reason: str
+    exception: str
+    function: str
+    file: str
+    line: int | None
+
+
 class Failure(TypedDict, total=False):
-    """Mirrors `ReportedFailure` in runners/src/python/interpreter/reports.rs."""
+    """Mirrors `SentFailure` in runners/src/python/interpreter/reports.rs."""
 
     what: str
+    # The name of each piece of advice in `what`, with the "start" and "end" of its bytes.
+    advice: Sequence[tuple[str, Mapping[str, int]]]
+    place: Place
     words: list[str]
     done: int
     exception: str | None

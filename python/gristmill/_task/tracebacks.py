@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import importlib
+import os
 import traceback
 from typing import Any, Iterator, TypeVar
 
 from gristmill._script import process
-from gristmill._script.failures import Failure, Forwarded, Restart, UserError
+from gristmill._script.failures import Failure, Forwarded, Place, Restart, UserError
 from gristmill._script.masking import masked
 from gristmill._script.modules import PACKAGE_FOLDER
 from gristmill._script.values import shown
@@ -152,7 +153,15 @@ def described(
             traceback_lines = "".join(summary.format()).splitlines()
             details += traceback_lines[-MAX_TRACEBACK_LINES:]
 
+    place = Place(reason=message)
     job_frames = [frame for frame in frames if frame.filename == name]
+    if frames and not isinstance(error, UserError):
+        origin = (job_frames or frames)[-1]
+        place["exception"] = type(error).__name__
+        place["function"] = origin.name
+        place["file"] = os.path.basename(origin.filename)
+        place["line"] = origin.lineno
+
     if job_frames:
         innermost = job_frames[-1]
         message += f" ({name}, line {innermost.lineno}, in {innermost.name})"
@@ -165,6 +174,8 @@ def described(
     is_job_file = bool(name) and not name.endswith(".plan")
     return Failure(
         what=message + advice(error) if is_job_file else message,
+        advice=error.advice if isinstance(error, UserError) else (),
+        place=place,
         words=details,
         done=0,
         exception=raised.described(error, details, current) if raises else None,

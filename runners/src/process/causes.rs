@@ -5,7 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
-use gristmill_engine::error::Advice;
+use gristmill_engine::error::{Advice, Message};
 use gristmill_engine::sizes::Size;
 use rustix::process::Signal;
 
@@ -39,7 +39,7 @@ const TOO_LARGE: &str = "File too large";
 const LIBRARIES: [&str; 5] = ["/lib/python", "/lib64/python", "/.harness/", "/.wheels/", "<frozen "];
 
 /// Advice for the last denied operation that these lines mention, to be appended to an error.
-pub(super) fn denial(command: &Command, lines: &[String]) -> Option<String> {
+pub(super) fn denial(command: &Command, lines: &[String]) -> Option<Message> {
     let sandbox = command.sandbox.as_ref()?;
     let mentions = |line: &str, words: &[&str]| words.iter().any(|word| line.contains(word));
     let any_line_mentions = |words: &[&str]| lines.iter().any(|line| mentions(line, words));
@@ -49,24 +49,24 @@ pub(super) fn denial(command: &Command, lines: &[String]) -> Option<String> {
         if line.contains(DENIED)
             && let Some(path) = path_in(line)
         {
-            return Some(path_advice(command, Path::new(path)));
+            return Some(path_advice(command, Path::new(path)).into());
         }
 
         let is_socket_denied = line.contains(NOT_PERMITTED) && names_socket;
         let is_network = mentions(line, &UNREACHABLE) || is_socket_denied;
         if is_network && !sandbox.network {
             let workers = if command.is_foreign { ", for workers with --processes network" } else { "" };
-            return Some(format!("; {}{workers}", Advice::AllowNetwork));
+            return Some(Message::from("; ") + Advice::AllowNetwork + workers);
         }
 
         if line.contains(TOO_LARGE) && command.limits.scratch < u64::MAX {
             let limit = Size(command.limits.scratch);
             let flags = limit_flags(command, "scratch");
-            return Some(format!("; a task may write {limit} ({flags})"));
+            return Some(format!("; a task may write {limit} ({flags})").into());
         }
         if mentions(line, &TOO_MANY) {
             let limit = command.limits.processes;
-            return Some(format!("; the sandbox allows {limit} processes and threads (--task-processes)"));
+            return Some(format!("; the sandbox allows {limit} processes and threads (--task-processes)").into());
         }
         if mentions(line, &[DENIED, NOT_PERMITTED, NO_DATABASE]) {
             return Some(sandbox_advice(command).into());
@@ -76,51 +76,56 @@ pub(super) fn denial(command: &Command, lines: &[String]) -> Option<String> {
 }
 
 /// The flags that raise a task's limit of "memory" or "scratch".
-fn limit_flags(command: &Command, resource: &str) -> String {
+fn limit_flags(command: &Command, resource: &str) -> Message {
     if command.is_foreign && resource == "memory" {
-        Advice::RaiseTaskMemory.to_string()
+        Advice::RaiseTaskMemory.into()
     } else if command.is_foreign {
-        format!("--task-{resource}, up to the worker's --code-{resource}")
+        format!("--task-{resource}, up to the worker's --code-{resource}").into()
     } else {
-        format!("--task-{resource}")
+        format!("--task-{resource}").into()
     }
 }
 
 /// Describes why a process died from a signal.
-pub(super) fn describe_signal(command: &Command, signal: i32) -> String {
+pub(super) fn describe_signal(command: &Command, signal: i32) -> Message {
     let name = match signal {
         _ if signal == Signal::XCPU.as_raw() => {
             let seconds = command.limits.cpu.unwrap_or_default();
-            return format!("it was killed because a process used {seconds} s of CPU time, the limit (--task-cpu)");
+            return format!("it was killed because a process used {seconds} s of CPU time, the limit (--task-cpu)")
+                .into();
         }
         _ if signal == Signal::XFSZ.as_raw() => {
             let limit = Size(command.limits.scratch);
             let flags = limit_flags(command, "scratch");
-            return format!("it was killed because a file reached {limit}, the limit of a task ({flags})");
+            return format!("it was killed because a file reached {limit}, the limit of a task ({flags})").into();
         }
         6 => " (SIGABRT)",
         8 => " (SIGFPE)",
         9 if command.is_foreign => {
             " (SIGKILL), as happens when the worker's pod or machine runs out of memory; give it more, or fewer --slots"
         }
-        9 => &format!(" (SIGKILL), as happens when the machine runs out of memory; {}", Advice::UseFewerThreads),
+        9 => {
+            let problem = "it was killed by signal 9 (SIGKILL), as happens when the machine runs out of memory";
+            return Message::advised(problem, Advice::UseFewerThreads);
+        }
         11 => " (SIGSEGV)",
         13 => " (SIGPIPE)",
         15 => " (SIGTERM)",
         _ => "",
     };
-    format!("it was killed by signal {signal}{name}")
+    format!("it was killed by signal {signal}{name}").into()
 }
 
 /// Describes why a process was killed for exceeding a limit. `used` is the measured amount.
-pub(super) fn describe_excess(command: &Command, bound: Bound, used: u64) -> String {
+pub(super) fn describe_excess(command: &Command, bound: Bound, used: u64) -> Message {
     let size = Size(used);
     let limits = command.limits;
     let reason = match bound {
         Bound::Memory => {
             let limit = Size(limits.memory);
             let flags = limit_flags(command, "memory");
-            format!("it used {size} of memory; the limit is {limit} ({flags})")
+            let problem = format!("it was killed because it used {size} of memory; the limit is {limit} (");
+            return Message::from(problem) + flags + ")";
         }
         Bound::Scratch => {
             let limit = Size(limits.scratch);
@@ -136,7 +141,7 @@ pub(super) fn describe_excess(command: &Command, bound: Bound, used: u64) -> Str
             format!("it had {used} processes and threads; the limit is {} (--task-processes)", limits.processes)
         }
     };
-    format!("it was killed because {reason}")
+    format!("it was killed because {reason}").into()
 }
 
 /// Advice for an error that the sandbox may have caused; empty without a sandbox.

@@ -38,7 +38,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use gristmill_engine::error::Error;
+use gristmill_engine::error::{Error, Message};
 use gristmill_engine::job::Context;
 
 use crate::sandbox::flags::{SandboxFlags, SandboxMode};
@@ -75,8 +75,8 @@ pub(crate) struct Command {
 
 impl Command {
     /// Advice for a failure, derived from the process's last lines on standard error. Empty if there is no advice.
-    pub(crate) fn advice(&self, lines: &[String]) -> String {
-        causes::denial(self, lines).or_else(|| causes::missing(lines)).unwrap_or_default()
+    pub(crate) fn advice(&self, lines: &[String]) -> Message {
+        causes::denial(self, lines).or_else(|| causes::missing(lines).map(Message::from)).unwrap_or_default()
     }
 }
 

@@ -6,7 +6,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::time::{Duration, Instant};
 
-use gristmill_engine::error::Error;
+use gristmill_engine::error::{Error, Message};
 use gristmill_engine::runner::{AttemptError, Counters, Failed};
 use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::io::Errno;
@@ -266,7 +266,7 @@ impl Process {
         }
 
         match self.end {
-            None if self.supervisor.gone => Err(self.failure("its supervisor was killed".into())),
+            None if self.supervisor.gone => Err(self.failure("its supervisor was killed")),
             end => Ok(end),
         }
     }
@@ -278,18 +278,18 @@ impl Process {
 
     /// Decides whether the process has failed. The failure includes the last lines of standard error.
     fn outcome(&mut self, end: End) -> Result<(), Failed> {
-        let what = match end {
+        let what: Message = match end {
             End::Code(0) => return Ok(()),
             End::Code(_) if !self.command.fails_on_exit_code => return Ok(()),
             End::Code(SHELL_CODE_XCPU) => return self.outcome(End::Signal(Signal::XCPU.as_raw())),
             End::Code(SHELL_CODE_XFSZ) => return self.outcome(End::Signal(Signal::XFSZ.as_raw())),
-            End::Code(code) => format!("it exited with code {code}"),
+            End::Code(code) => format!("it exited with code {code}").into(),
             End::NotStarted(error) => {
                 let is_denied = error == Errno::ACCESS.raw_os_error();
                 let advice = if is_denied { causes::sandbox_advice(&self.command) } else { "" };
                 let error = io::Error::from_raw_os_error(error);
                 let remedy = if self.mistake.is_some() { "" } else { remedy(&error) };
-                format!("cannot start '{}': {error}{remedy}{advice}", self.command.words[0])
+                format!("cannot start '{}': {error}{remedy}{advice}", self.command.words[0]).into()
             }
             End::Signal(signal) => causes::describe_signal(&self.command, signal),
             End::LimitExceeded(bound, used) => causes::describe_excess(&self.command, bound, used),
@@ -298,11 +298,11 @@ impl Process {
     }
 
     /// Ends the process, and returns a failure with the last lines of its standard error.
-    fn failure(&mut self, what: String) -> Failed {
+    fn failure(&mut self, what: impl Into<Message>) -> Failed {
         let (status, mut last_lines) = self.kill_and_read_stderr();
         let location = causes::crash(&mut last_lines).unwrap_or_default();
-        let advice = self.mistake.map_or_else(|| self.command.advice(&last_lines), String::from);
-        Failed { what: what + &location + &status + &advice, words: last_lines }
+        let advice = self.mistake.map_or_else(|| self.command.advice(&last_lines), Message::from);
+        Failed { what: what.into() + location + status + advice, words: last_lines }
     }
 
     /// Kills the process. Returns its last status, formatted for an error message, and the last lines of its standard
@@ -403,11 +403,11 @@ impl Process {
 
     /// Kills the process, and builds the error for a failure that the code itself reported. `words` are appended to the
     /// last lines of its standard error.
-    pub(crate) fn failed(&mut self, what: String, words: Vec<String>) -> Failed {
+    pub(crate) fn failed(&mut self, what: Message, words: Vec<String>) -> Failed {
         let (status, mut lines) = self.kill_and_read_stderr();
         lines.extend(words);
         let advice = causes::denial(&self.command, &lines).unwrap_or_default();
-        Failed { what: what + &status + &advice, words: lines }
+        Failed { what: what + status + advice, words: lines }
     }
 
     /// Ends the process and all processes that it started.

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use gristmill_engine::error::Error;
+use gristmill_engine::error::{Error, Message};
 use gristmill_engine::job::sharing::{Offers, Sharing};
 use gristmill_engine::job::{Context, Job, Observer};
 use gristmill_engine::mem::digest::Digest;
@@ -61,7 +61,7 @@ pub(super) struct Functions {
 type JobOf = fn(Arc<File>, Rows, Option<Pass>) -> Box<dyn Job>;
 
 impl EncodeBatch for Functions {
-    fn encode(&self, batch: &Batch, _: &dyn Observer, out: &mut Vec<u8>) -> Result<(), String> {
+    fn encode(&self, batch: &Batch, _: &dyn Observer, out: &mut Vec<u8>) -> Result<(), Message> {
         let Route { takes, reads, .. } = self.route(Stage::Map);
         match takes {
             Takes::Views => views::frame(batch, reads.as_deref(), out),

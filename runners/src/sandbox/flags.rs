@@ -4,7 +4,6 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use gristmill_engine::error::Advice;
 use gristmill_engine::registry::Files;
 
 use super::hidden::{self, Hidden};
@@ -153,7 +152,10 @@ impl SandboxFlags {
         // There is no policy if the job is only being inspected, or if its user is rerunning a task by hand.
         let Some(policy) = policy else { return Ok(self) };
         if self.network && !policy.network {
-            return Err(format!("{} (see its --processes)", Advice::DenyNetwork));
+            return Err(
+                "the job asks for the network, but this worker does not allow network access (see its --processes)"
+                    .into(),
+            );
         }
         if policy.required {
             self.sandbox = SandboxMode::Required;

@@ -196,7 +196,7 @@ impl Session for Aggregate {
                 let line = std::mem::take(&mut self.line);
                 let without_newline = &line[..line.len() - 1];
                 self.add_line(without_newline, out)
-                    .map_err(|what| Failed { what: format!("aggregate: {what}"), words: Vec::new() })?;
+                    .map_err(|what| Failed { what: format!("aggregate: {what}").into(), words: Vec::new() })?;
             }
         }
         Ok(input.len())

@@ -9,7 +9,7 @@ use std::ffi::OsString;
 use std::path::{Component, Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-use gristmill_engine::error::Error;
+use gristmill_engine::error::{Error, Message};
 use gristmill_engine::job::{Context, Job};
 use gristmill_engine::registry::{Entry, Files};
 use gristmill_engine::runner::{Attempt, AttemptError, Input, Reduces, Runner, Session, Stage};
@@ -319,7 +319,7 @@ impl LazyMrjob {
             if let AttemptError::Code(failed) = &mut error {
                 let advice = command.advice(&failed.words);
                 if let Some(last) = failed.words.pop() {
-                    failed.what = last + &advice;
+                    failed.what = Message::from(last) + advice;
                 }
             }
             installation::unloaded(name, error, context)

@@ -330,7 +330,7 @@ impl Runner for Scripts {
     }
 
     fn begin<'r>(&'r self, attempt: &Attempt<'r>) -> Result<Box<dyn Session + 'r>, AttemptError> {
-        let failed = |what: String| Failed { what, words: Vec::new() };
+        let failed = |what: String| Failed { what: what.into(), words: Vec::new() };
         match self.code(attempt.stage) {
             None => return Err(failed("the job has no script for this stage".into()).into()),
             Some(Code::Aggregate) => {

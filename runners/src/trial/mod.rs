@@ -9,6 +9,7 @@ pub(crate) mod sample;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
+use gristmill_engine::error::Message;
 use gristmill_engine::mem::digest::Digest;
 use gristmill_engine::row::Batch;
 use gristmill_engine::sync::lock;
@@ -21,7 +22,7 @@ use sample::{Sample, Task};
 #[derive(Clone, Copy)]
 pub(crate) struct RowCodec {
     /// Appends each row of a batch, prefixed with its length.
-    pub(crate) encode: fn(&Batch, &mut Vec<u8>) -> Result<(), String>,
+    pub(crate) encode: fn(&Batch, &mut Vec<u8>) -> Result<(), Message>,
     /// Builds a mapper's input from encoded rows.
     pub(crate) frame: fn(&[u8]) -> Vec<u8>,
 }

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use gristmill_engine::error::Error;
+use gristmill_engine::error::{Error, Message};
 use gristmill_engine::job::{Context, Observer};
 use gristmill_engine::mem::digest::Digest;
 use gristmill_engine::row::Batch;
@@ -113,7 +113,7 @@ impl Runner for Varied {
 }
 
 impl EncodeBatch for RowCodec {
-    fn encode(&self, batch: &Batch, _: &dyn Observer, out: &mut Vec<u8>) -> Result<(), String> {
+    fn encode(&self, batch: &Batch, _: &dyn Observer, out: &mut Vec<u8>) -> Result<(), Message> {
         (self.encode)(batch, out)
     }
 }
@@ -201,7 +201,7 @@ impl Varied {
 
             let split = Some(SplitOf { name: &task.name, start, len: bytes.len() as u64 });
             let produced = self.call(&Attempt { split, format: task.format, ..*attempt }, bytes);
-            let produced = produced.map_err(|e| Failed { what: format!("{}, in {}", e.what, task.name), ..e })?;
+            let produced = produced.map_err(|e| Failed { what: e.what + ", in " + task.name.to_string(), ..e })?;
             total.append(produced);
             start += bytes.len() as u64;
         }
@@ -249,7 +249,7 @@ impl Varied {
 
     /// Runs the job's own code over some input.
     fn call(&self, attempt: &Attempt<'_>, mut input: &[u8]) -> Result<Produced, Failed> {
-        let failed = |what: String| Failed { what, words: Vec::new() };
+        let failed = |what: String| Failed { what: what.into(), words: Vec::new() };
         let mut session = self.inner.begin(attempt).map_err(|e| match e {
             AttemptError::Code(e) => e,
             AttemptError::Job(e) => failed(e.to_string()),

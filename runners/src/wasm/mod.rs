@@ -144,7 +144,7 @@ impl Runner for Component {
     }
 
     fn begin<'r>(&'r self, attempt: &Attempt<'r>) -> Result<Box<dyn Session + 'r>, AttemptError> {
-        let failed = |what: String| Failed { what, words: Vec::new() };
+        let failed = |what: String| Failed { what: what.into(), words: Vec::new() };
         let app = self.app.get().ok_or_else(|| failed("its component is not loaded".into()))?;
         Ok(Box::new(Task::begin(app, attempt)?))
     }

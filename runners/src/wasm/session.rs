@@ -216,7 +216,7 @@ impl<'t> Task<'t> {
         };
         let returned = self.call("reduce", |store| function.call(store, (&batch[..], key_continues)));
         let location = || format!(", at or before key '{}'", key_text(&self.last_key));
-        let (returned,) = returned.map_err(|failed| Failed { what: failed.what + &location(), ..failed })?;
+        let (returned,) = returned.map_err(|failed| Failed { what: failed.what + location(), ..failed })?;
         let lines = returned.map_err(|what| failed(format!("reduce failed: {}{}", one_line(&what), location())))?;
         out.extend_from_slice(&lines);
         Ok(())
@@ -373,7 +373,7 @@ fn key_text(key: &[u8]) -> String {
 }
 
 fn failed(what: String) -> Failed {
-    Failed { what, words: Vec::new() }
+    Failed { what: what.into(), words: Vec::new() }
 }
 
 /// Builds the error for a call that trapped, timed out or failed in the host.
@@ -398,5 +398,5 @@ fn failure(app: &App, store: &Store<HostState>, e: &wasmtime::Error, name: &str)
     };
 
     let status = state.status.as_ref().map_or(String::new(), |status| format!(" (its last status: {status})"));
-    Failed { what: what + &status, words: Vec::new() }
+    Failed { what: (what + &status).into(), words: Vec::new() }
 }

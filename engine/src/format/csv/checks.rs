@@ -8,16 +8,16 @@ use std::io;
 use super::Csv;
 use super::header::{Doubt, Header, without_end};
 use crate::codec::charset::NotUtf8;
-use crate::error::{Advice, Error, excerpt};
+use crate::error::{Advice, Error, Message, excerpt};
 
 /// Why the rows of an input cannot be read by its header.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HeaderError {
-    #[error("its first row, '{row}', may be the header or a title above it; {}", Advice::NameHeaderRow)]
+    #[error("its first row, '{row}', may be the header or a title above it")]
     MayBeTitle { row: String },
-    #[error("its first row, '{row}', looks like data, not like a header; {}", Advice::SayIfRowIsHeader)]
+    #[error("its first row, '{row}', looks like data, not like a header")]
     MayBeData { row: String },
-    #[error("its first row, '{row}', has no name of the header of {first}; {}", Advice::SayIfRowIsHeader)]
+    #[error("its first row, '{row}', has no name of the header of {first}")]
     Unrelated { row: String, first: String },
     #[error(
         "its header, '{row}', differs from that of {first}, so their rows do not form one table; read them separately"
@@ -25,14 +25,21 @@ pub(crate) enum HeaderError {
     OtherColumns { row: String, first: String },
     #[error("its separator differs from that of {first}; to write all rows with one, add --output-format csv")]
     OtherSeparator { first: String },
-    #[error("its header cannot be read: {0}")]
+    #[error("its header cannot be read")]
     NotUtf8(NotUtf8),
 }
 
 impl HeaderError {
     /// The error of the job, for the input with this name.
     pub(crate) fn of_input(self, name: &str) -> Error {
-        Error::Read { name: name.into(), offset: 0, source: io::Error::new(io::ErrorKind::InvalidData, self) }
+        let problem = Message::from(self.to_string());
+        let message = match self {
+            Self::MayBeTitle { .. } => Message::advised(problem, Advice::NameHeaderRow),
+            Self::MayBeData { .. } | Self::Unrelated { .. } => Message::advised(problem, Advice::SayIfRowIsHeader),
+            Self::NotUtf8(error) => problem + ": " + error.message(),
+            Self::OtherColumns { .. } | Self::OtherSeparator { .. } => problem,
+        };
+        Error::Read { name: name.into(), offset: 0, source: io::Error::new(io::ErrorKind::InvalidData, message) }
     }
 
     /// The error for a doubt about the header `row`.

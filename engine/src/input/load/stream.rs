@@ -7,8 +7,8 @@ use std::sync::atomic::AtomicBool;
 
 use super::interruptible::Interruptible;
 use super::{Loader, SMALL_FILE, Sources, Visit};
-use crate::error::Advice;
 use crate::error::Error;
+use crate::error::{Advice, Message};
 use crate::format::chunk::Format;
 use crate::format::elements::{Document, Fault};
 use crate::input::Source;
@@ -128,7 +128,7 @@ impl Sources {
 
 /// The error for a record of more than [`LONGEST_RECORD`] bytes.
 pub(super) fn too_long() -> std::io::Error {
-    std::io::Error::other(format!("a record exceeds 1 GiB; {}", Advice::CheckFormat))
+    std::io::Error::other(Message::advised("a record exceeds 1 GiB", Advice::CheckFormat))
 }
 
 /// Cuts a stream into chunks.

@@ -8,7 +8,7 @@ use super::append::Removal;
 use super::ledger::{Ledger, UNTRACED};
 use super::listed::{is_within, partition_in, partition_of, split_extension, version_of};
 use super::{Action, Append, Choices, Table, with_records};
-use crate::error::Advice;
+use crate::error::{Advice, Message};
 
 /// What a job does to a table that it gives no new rows.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,7 +31,7 @@ impl Care {
         table: Option<&Table>,
         sizes: &BTreeMap<&str, u64>,
         choices: &Choices,
-    ) -> Result<Append, String> {
+    ) -> Result<Append, Message> {
         let table = table.ok_or("there is no such table")?;
         let mut append = Append::begin(Some(table), choices);
         append.removal = match self {
@@ -57,7 +57,7 @@ pub(crate) fn kind_of(part: &str) -> (Cow<'_, str>, &str) {
 }
 
 /// The batches of the inputs with these paths. No other input may share them.
-fn batches_of(ledger: &Ledger, paths: &[String]) -> Result<BTreeSet<u64>, String> {
+fn batches_of(ledger: &Ledger, paths: &[String]) -> Result<BTreeSet<u64>, Message> {
     let mut names = BTreeSet::new();
     let mut batches = BTreeMap::new();
     for path in paths {
@@ -67,17 +67,15 @@ fn batches_of(ledger: &Ledger, paths: &[String]) -> Result<BTreeSet<u64>, String
     }
 
     if let Some(name) = batches.get(&UNTRACED) {
-        return Err(format!("it cannot tell which rows came from {name}; {}", Advice::Rebuild));
+        return Err(Message::advised(format!("it cannot tell which rows came from {name}"), Advice::Rebuild));
     }
     for (other, known) in &ledger.inputs {
         if let Some(name) = batches.get(&known.batch)
             && !names.contains(other)
             && known.len() != Some(0)
         {
-            return Err(format!(
-                "it cannot tell the rows of {name} from those of {other}; drop both, or {}",
-                Advice::Rebuild
-            ));
+            let problem = format!("it cannot tell the rows of {name} from those of {other}; drop both, or ");
+            return Err(Message::from(problem) + Advice::Rebuild);
         }
     }
     Ok(batches.into_keys().collect())

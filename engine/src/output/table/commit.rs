@@ -16,6 +16,7 @@ use super::parts::Parts;
 use super::ranges::{Ranges, len_of};
 use super::{Addition, Append, MAX_MANIFEST, Original, Rewrite, Schema, Summary, Table};
 use super::{bad_records_of, encoded, hex_digest, with_records};
+use crate::error::Message;
 use crate::output::PartSummary;
 use crate::output::commit::{Manifest, PartEntry, SUCCESS, part_name};
 use crate::row::OutputFormat;
@@ -154,7 +155,7 @@ impl Table {
     /// # Errors
     /// Fails, with the reason, if the addition does not match the table, or conflicts with a commit made since its job
     /// began.
-    pub fn commit(&self, addition: &Addition<'_>) -> Result<Commit, String> {
+    pub fn commit(&self, addition: &Addition<'_>) -> Result<Commit, Message> {
         let Addition { append, job, manifest: added, .. } = *addition;
         let version = self.log.version.saturating_add(1);
         let attempt = hex_digest(format!("{job} {}", self.digest).as_bytes());
@@ -196,7 +197,9 @@ impl Table {
             replacement.settle(&mut ledger, &traced, &all_parts, &parts.lost);
         }
         if all_parts.len().max(ledger.inputs.len()) > MAX_ENTRIES {
-            return Err(format!("it would have more than {MAX_ENTRIES} parts or recorded inputs; start a new table"));
+            return Err(
+                format!("it would have more than {MAX_ENTRIES} parts or recorded inputs; start a new table").into()
+            );
         }
 
         let is_uniform = self.is_uniform() || addition.adds_rows();

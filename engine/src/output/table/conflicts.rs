@@ -11,7 +11,7 @@ use super::listed::{folder_of, partition_in, partition_of, version_of};
 use super::origins::Traced;
 use super::ranges::len_of;
 use super::{Action, Append, Table, with_records};
-use crate::error::Advice;
+use crate::error::{Advice, Message};
 use crate::output::commit::{Manifest, PartEntry};
 use crate::row::OutputFormat;
 
@@ -106,13 +106,13 @@ impl Table {
 }
 
 /// Rejects a job that replaces partitions with a changed file, and would keep earlier rows of that file's batch.
-pub(super) fn check_corrected(append: &Append, remaining: &[(&PartEntry, u64)]) -> Result<(), String> {
+pub(super) fn check_corrected(append: &Append, remaining: &[(&PartEntry, u64)]) -> Result<(), Message> {
     for (part, batch) in remaining {
         if let Some(input) = append.corrected.get(batch) {
             let partition = partition_of(&part.name);
-            return Err(format!(
-                "its input {input} has changed, and the job would keep earlier rows in {partition}; {}",
-                Advice::RedoByAppend
+            return Err(Message::advised(
+                format!("its input {input} has changed, and the job would keep earlier rows in {partition}"),
+                Advice::RedoByAppend,
             ));
         }
     }
@@ -121,7 +121,7 @@ pub(super) fn check_corrected(append: &Append, remaining: &[(&PartEntry, u64)]) 
 
 /// Rejects a correction that only removes rows, because its file may have been truncated. `lost` are the batches that
 /// lose rows.
-pub(super) fn check_emptied(append: &Append, traced: &Traced<'_>, lost: &BTreeSet<u64>) -> Result<(), String> {
+pub(super) fn check_emptied(append: &Append, traced: &Traced<'_>, lost: &BTreeSet<u64>) -> Result<(), Message> {
     if append.allows_empty || append.corrected.is_empty() {
         return Ok(());
     }
@@ -131,22 +131,27 @@ pub(super) fn check_emptied(append: &Append, traced: &Traced<'_>, lost: &BTreeSe
     let refilled: BTreeSet<&u64> = inputs_with_rows.filter_map(|(name, _)| append.earlier.get(*name)).collect();
     for (batch, input) in &append.corrected {
         if append.records(input) && lost.contains(batch) && !refilled.contains(batch) {
-            return Err(format!("its input {input} had rows, and now gives none; {}", Advice::AllowEmpty));
+            return Err(Message::advised(
+                format!("its input {input} had rows, and now gives none"),
+                Advice::AllowEmpty,
+            ));
         }
     }
     Ok(())
 }
 
 /// Rejects a job that has computed each partition as a whole, and would add to one that keeps other rows.
-pub(super) fn check_new_partitions(remaining: &[(&PartEntry, u64)], taken: &[&PartEntry]) -> Result<(), String> {
+pub(super) fn check_new_partitions(remaining: &[(&PartEntry, u64)], taken: &[&PartEntry]) -> Result<(), Message> {
     let written: BTreeSet<_> = taken.iter().map(|part| partition_in(&partition_of(&part.name))).collect();
     for (part, _) in remaining {
         let partition = partition_of(&part.name);
         if written.contains(&partition_in(&partition)) {
-            return Err(format!(
-                "its partition {partition} has rows of earlier runs, which the job's totals or distinct rows do not take \
-                 into account; {}",
-                Advice::RebuildOrPerRun
+            return Err(Message::advised(
+                format!(
+                    "its partition {partition} has rows of earlier runs, which the job's totals or distinct rows do not take \
+                 into account"
+                ),
+                Advice::RebuildOrPerRun,
             ));
         }
     }
@@ -154,14 +159,14 @@ pub(super) fn check_new_partitions(remaining: &[(&PartEntry, u64)], taken: &[&Pa
 }
 
 /// Rejects a job that skips dropped partitions, and would thereby remove rows that have come after the drop.
-pub(super) fn check_skipped(ledger: &Ledger, removed: &[&PartEntry]) -> Result<(), String> {
+pub(super) fn check_skipped(ledger: &Ledger, removed: &[&PartEntry]) -> Result<(), Message> {
     let dropped: BTreeSet<_> = ledger.dropped.iter().map(|folder| partition_in(folder)).collect();
     for part in removed.iter().filter(|part| part.summary.records > 0) {
         let partition = partition_of(&part.name);
         if dropped.contains(&partition_in(&partition)) {
-            return Err(format!(
-                "its partition {partition} has got rows since it was dropped, which skipping it would remove; {}",
-                Advice::DropOrRestore
+            return Err(Message::advised(
+                format!("its partition {partition} has got rows since it was dropped, which skipping it would remove"),
+                Advice::DropOrRestore,
             ));
         }
     }

@@ -21,7 +21,7 @@ use crate::scratch::{Folder, Scratch as _, TempFolder};
 pub const FOREIGN: &str = "it is not the output of a job, since it has no _SUCCESS; choose another folder";
 
 fn refused(table: &Path) -> impl Fn(String) -> Error {
-    move |why| Error::Table { table: table.into(), why }
+    move |why| Error::Table { table: table.into(), why: why.into() }
 }
 
 /// The table in a folder; `None` if the folder is missing or empty.
@@ -181,13 +181,13 @@ impl Staging {
             }
         }
 
-        let mut commit = table.commit(&addition).map_err(&refused)?;
+        let mut commit = table.commit(&addition).map_err(|why| Error::Table { table: folder.into(), why })?;
         drop(table);
 
         let mut summaries = Vec::new();
         for (number, rewrite) in commit.rewrites.iter().enumerate() {
             let summary = self.write_copy(number, rewrite, &manifest);
-            summaries.push(summary.map_err(|e| refused(rewrite.refusal(&e)))?);
+            summaries.push(summary.map_err(|e| refused(rewrite.refusal(e.to_string()).into()))?);
         }
         commit.complete(&summaries).map_err(&refused)?;
 

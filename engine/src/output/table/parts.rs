@@ -9,7 +9,7 @@ use super::listed::{is_within, partition_in, partition_of};
 use super::origins::Traced;
 use super::replace::Replacement;
 use super::{Action, Addition, Dropped, Table};
-use crate::error::Advice;
+use crate::error::{Advice, Message};
 use crate::output::commit::PartEntry;
 
 /// The parts of a table and of a job, sorted by what a commit does with them.
@@ -76,7 +76,7 @@ impl Table {
         addition: &'p Addition<'_>,
         traced: &Traced<'_>,
         ledger: &mut Ledger,
-    ) -> Result<Parts<'p>, String> {
+    ) -> Result<Parts<'p>, Message> {
         let Addition { append, manifest: added, .. } = *addition;
         let mut parts = Parts { taken: taken_parts(addition, ledger)?, ..Parts::default() };
         let taken: Vec<&PartEntry> = parts.taken.iter().map(|(_, part)| *part).collect();
@@ -144,7 +144,7 @@ impl Table {
 }
 
 /// The job's parts with rows, without those of dropped partitions that it skips.
-fn taken_parts<'p>(addition: &'p Addition<'_>, ledger: &mut Ledger) -> Result<Vec<(usize, &'p PartEntry)>, String> {
+fn taken_parts<'p>(addition: &'p Addition<'_>, ledger: &mut Ledger) -> Result<Vec<(usize, &'p PartEntry)>, Message> {
     let append = addition.append;
     if append.reads_nothing() {
         return Ok(Vec::new());
@@ -166,9 +166,9 @@ fn taken_parts<'p>(addition: &'p Addition<'_>, ledger: &mut Ledger) -> Result<Ve
                 ledger.dropped.remove(folder);
             }
             (Some(folder), None) if rereads => {
-                return Err(format!(
-                    "its partition {folder} was dropped, but the job writes it again; {}",
-                    Advice::SkipOrRestore
+                return Err(Message::advised(
+                    format!("its partition {folder} was dropped, but the job writes it again"),
+                    Advice::SkipOrRestore,
                 ));
             }
             _ => {}

@@ -10,7 +10,7 @@ use super::ledger::{FIRST_NUMBERED, Ledger, PARTLY_READ, UNTRACED};
 use super::listed::{partition_in, partition_of};
 use super::origins::Traced;
 use super::ranges::len_of;
-use crate::error::Advice;
+use crate::error::{Advice, Message};
 use crate::output::commit::PartEntry;
 
 /// What a job writes to one partition.
@@ -64,7 +64,7 @@ impl<'r> Replacement<'r> {
     }
 
     /// Rejects a job that could lose rows of files that it does not read, or double them.
-    pub(super) fn check(&self, ledger: &Ledger, parts: &[PartEntry]) -> Result<(), String> {
+    pub(super) fn check(&self, ledger: &Ledger, parts: &[PartEntry]) -> Result<(), Message> {
         let mut unclear_lens: BTreeMap<_, u64> = BTreeMap::new();
         for part in parts {
             let folder = partition_of(&part.name);
@@ -102,15 +102,16 @@ impl<'r> Replacement<'r> {
         }
     }
 
-    fn refusal(&self, partition: &str, input: &str) -> String {
+    fn refusal(&self, partition: &str, input: &str) -> Message {
         let way_out = match self.append.inputs {
-            Some(_) => Advice::ReadOrDrop.text(),
-            None => "read them too, or drop that partition first",
+            Some(_) => Message::from(Advice::ReadOrDrop),
+            None => "read them too, or drop that partition first".into(),
         };
-        format!(
+        let problem = format!(
             "the job would replace {partition}, but does not read the files that its rows came from, which were added \
-             with {input}; {way_out}"
-        )
+             with {input}; "
+        );
+        Message::from(problem) + way_out
     }
 
     /// Updates the batches of the inputs after the commit. `parts` are all that the table then has, and `lost` are the

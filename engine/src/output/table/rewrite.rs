@@ -8,6 +8,7 @@ use std::sync::Arc;
 use super::Schema;
 use super::ranges::Ranges;
 use super::stored::{Text, begin_parquet, write_part};
+use crate::error::Message;
 use crate::output::PartSummary;
 use crate::row::parquet::Reader;
 use crate::row::{OutputFormat, ReadAt};
@@ -49,16 +50,17 @@ impl Rewrite {
         let read =
             move |out: &mut [u8], offset: u64| original.get(offset as usize..).unwrap_or_default().read_exact(out);
         let mut bytes = Vec::new();
-        let summary = self.write(Arc::new(read), len, &mut bytes).map_err(|e| self.refusal(&e))?;
+        let summary = self.write(Arc::new(read), len, &mut bytes).map_err(|e| self.refusal(e.to_string()))?;
         Ok((bytes, summary))
     }
 
     /// The error message for a failure to read or to convert the original.
-    pub fn refusal(&self, cause: &dyn std::fmt::Display) -> String {
-        match &self.original {
-            Original::InTable(name) => format!("its part {name} must be rewritten, which fails: {cause}"),
-            Original::OfJob(_) => format!("the job's rows cannot get the table's columns: {cause}"),
-        }
+    pub fn refusal(&self, cause: impl Into<Message>) -> Message {
+        let problem = match &self.original {
+            Original::InTable(name) => format!("its part {name} must be rewritten, which fails: "),
+            Original::OfJob(_) => "the job's rows cannot get the table's columns: ".into(),
+        };
+        Message::from(problem) + cause
     }
 
     /// Writes the file. `read` reads the `len` bytes of its original.

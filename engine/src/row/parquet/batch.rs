@@ -17,6 +17,7 @@ use super::layout::MAX_CELLS;
 use super::metadata::kept;
 use super::read::unread::Origin;
 use super::{Declared, build, values};
+use crate::error::Message;
 use crate::row::columns::Columns;
 use crate::row::schema::{Fields, MAX_FIELDS, Type, WITH_TYPES};
 use crate::row::{Cells, Column, Value};
@@ -130,11 +131,11 @@ impl Batch {
     }
 
     /// Iterates over the rows. A row is an error if a column's type cannot be converted to a `Value`.
-    pub fn rows(&self) -> impl ExactSizeIterator<Item = Result<Value<'_>, String>> {
+    pub fn rows(&self) -> impl ExactSizeIterator<Item = Result<Value<'_>, Message>> {
         (0..self.len()).map(|row| self.row(row))
     }
 
-    pub(crate) fn row(&self, row: usize) -> Result<Value<'_>, String> {
+    pub(crate) fn row(&self, row: usize) -> Result<Value<'_>, Message> {
         values::fields(self.fields(), self.arrow.columns(), row, values::ROW_DEPTH)
     }
 
@@ -142,7 +143,7 @@ impl Batch {
     ///
     /// # Errors
     /// Fails if the column's type cannot be converted to a `Value`.
-    pub fn cells(&self, n: usize) -> Result<Vec<Value<'_>>, String> {
+    pub fn cells(&self, n: usize) -> Result<Vec<Value<'_>>, Message> {
         values::cells(self.arrow.schema_ref().field(n), &**self.arrow.column(n))
     }
 
@@ -150,7 +151,7 @@ impl Batch {
     ///
     /// # Errors
     /// Fails if the column's type cannot be converted to a `Value`.
-    pub fn column(&self, n: usize) -> Result<Column<'_>, String> {
+    pub fn column(&self, n: usize) -> Result<Column<'_>, Message> {
         let array = self.arrow.column(n);
         Ok(match array.data_type() {
             _ if array.null_count() > 0 => Column::Values(self.cells(n)?),

@@ -7,6 +7,7 @@ use arrow_buffer::{NullBuffer, OffsetBuffer};
 use arrow_schema::{ArrowError, Field, extension};
 
 use super::NULLABLE;
+use crate::error::Message;
 use crate::row::schema::{Fields, MAX_DIGITS, MICRO, Type};
 use crate::row::text::not_utf8;
 use crate::row::{Cells, Value, Zone};
@@ -37,7 +38,7 @@ pub(super) fn settle(ty: &Type) -> Value<'static> {
 }
 
 /// The path of a field, and what is wrong with its value.
-pub(super) type Misfit = (String, String);
+pub(super) type Misfit = (String, Message);
 
 pub(super) fn check_fields(fields: &Fields, row: &Value<'_>) -> Result<(), Misfit> {
     for (n, (name, value)) in row.fields().iter().enumerate() {
@@ -47,7 +48,7 @@ pub(super) fn check_fields(fields: &Fields, row: &Value<'_>) -> Result<(), Misfi
             // A field is unknown if there were too many, which `arrange` reports.
             None => match fields.arrange(row) {
                 Ok(_) => Ok(()),
-                Err(e) => Err((String::new(), format!("cannot be added: {e}"))),
+                Err(e) => Err((String::new(), format!("cannot be added: {e}").into())),
             },
         };
         if let Err((path, reason)) = checked {
@@ -60,7 +61,7 @@ pub(super) fn check_fields(fields: &Fields, row: &Value<'_>) -> Result<(), Misfi
 }
 
 pub(super) fn check(ty: &Type, value: &Value<'_>) -> Result<(), Misfit> {
-    let require = |fits: bool, reason: &str| if fits { Ok(()) } else { Err((String::new(), reason.to_string())) };
+    let require = |fits: bool, reason: &str| if fits { Ok(()) } else { Err((String::new(), Message::from(reason))) };
     match (ty, value) {
         (_, Value::Null) | (Type::Float, Value::Float(_)) => Ok(()),
         (Type::Int, Value::Int(n)) if i64::try_from(*n).is_ok() => Ok(()),
@@ -86,7 +87,7 @@ pub(super) fn check(ty: &Type, value: &Value<'_>) -> Result<(), Misfit> {
             "needs more than 38 digits; round its numbers, or write them as text",
         ),
         (Type::Text, Value::Text(text)) if text.is_ascii() || str::from_utf8(text).is_ok() => Ok(()),
-        (Type::Text, Value::Text(_)) => Err((String::new(), format!("has {}", not_utf8()))),
+        (Type::Text, Value::Text(_)) => Err((String::new(), Message::from("has ") + not_utf8())),
         (Type::DateTime(unit), Value::DateTime(nanos))
         | (Type::Instant(unit, _), Value::Instant(nanos) | Value::Zoned(nanos, _))
         | (Type::Duration(unit), Value::Duration(nanos)) => {
@@ -96,7 +97,7 @@ pub(super) fn check(ty: &Type, value: &Value<'_>) -> Result<(), Misfit> {
         _ if *ty == Type::of(value) => Ok(()),
         _ => {
             let reason = format!("has {}, but also {}; give it one type", ty.name(), Type::of(value).name());
-            Err((String::new(), reason))
+            Err((String::new(), reason.into()))
         }
     }
 }

@@ -57,7 +57,7 @@ impl DictionaryChunk {
     pub(super) fn add(&mut self, field: &Field, array: &dyn Array, limit: usize) -> Result<()> {
         let dictionary = array.as_any_dictionary();
         let nulls = array.logical_nulls();
-        let cells = values::cells(field, dictionary.values()).map_err(ParquetError::General)?;
+        let cells = values::cells(field, dictionary.values()).map_err(|e| ParquetError::General(e.into()))?;
         let keys = if cells.is_empty() { vec![0; array.len()] } else { dictionary.normalized_keys() };
         let is_valid = |row: usize| nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row));
         let key_if_valid = |(row, key): (usize, &usize)| if is_valid(row) { Some(*key) } else { None };

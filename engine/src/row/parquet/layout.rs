@@ -13,6 +13,7 @@ use super::dictionary::{categories, encoded};
 use super::metadata::restored;
 use super::packed::empty_column;
 use super::{Batch, build, values};
+use crate::error::Message;
 use crate::row::Value;
 use crate::row::columns::Columns;
 use crate::row::schema::{Fields, MAX_FIELDS, WITH_TYPES};
@@ -239,8 +240,8 @@ impl Layout {
     }
 
     /// Checks that a row fits the columns. The error names the column and the reason.
-    pub(crate) fn check(&self, row: &Value<'_>) -> Result<(), String> {
-        build::check_fields(&self.fields, row).map_err(|(path, why)| format!("column {path} {why}"))
+    pub(crate) fn check(&self, row: &Value<'_>) -> Result<(), Message> {
+        build::check_fields(&self.fields, row).map_err(|(path, why)| Message::from(format!("column {path} ")) + why)
     }
 
     /// Builds a batch of one row; `None` if the row does not fit the columns.
@@ -265,9 +266,9 @@ impl Layout {
     }
 
     /// Converts a batch to this schema. The error holds the index of a row that does not fit, and the reason.
-    pub(crate) fn fit(&self, batch: &Batch) -> Result<Batch, (usize, String)> {
+    pub(crate) fn fit(&self, batch: &Batch) -> Result<Batch, (usize, Message)> {
         // An error that concerns a whole column is reported for the first row.
-        let at_first_row = |reason: String| (0, reason);
+        let at_first_row = |reason: String| (0, Message::from(reason));
         let arrow_error = |e: ArrowError| at_first_row(e.to_string());
 
         let rows = batch.len();
@@ -285,11 +286,11 @@ impl Layout {
                 continue;
             }
 
-            let cells = values::cells(field, &**array).map_err(at_first_row)?;
+            let cells = values::cells(field, &**array).map_err(|reason| (0, reason))?;
             for (row, cell) in cells.iter().enumerate() {
                 if let Err((path, reason)) = build::check(self.fields.type_at(n), cell) {
                     let separator = if path.is_empty() { "" } else { "." };
-                    return Err((row, format!("column {name}{separator}{path} {reason}")));
+                    return Err((row, Message::from(format!("column {name}{separator}{path} ")) + reason));
                 }
             }
 

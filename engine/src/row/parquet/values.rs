@@ -11,7 +11,7 @@ use arrow_schema::{DataType, Field, FieldRef, TimeUnit};
 
 use super::annotations;
 use super::extensions::{self, Tensor};
-use crate::error::Advice;
+use crate::error::{Advice, Message};
 use crate::row::{DAY, MAX_DEPTH, SECOND, Text, Value, Zone};
 
 /// The nesting depths of a whole row, and of its cells.
@@ -25,7 +25,7 @@ pub(super) fn owned_name(field: &Field) -> Text<'static> {
 }
 
 /// All cells of a column.
-pub(super) fn cells<'a>(field: &Field, array: &'a dyn Array) -> Result<Vec<Value<'a>>, String> {
+pub(super) fn cells<'a>(field: &Field, array: &'a dyn Array) -> Result<Vec<Value<'a>>, Message> {
     let text = |text: &'a str| Value::text(text.as_bytes());
     // Fast paths for the most common types, which avoid a dispatch on the type for each cell.
     Ok(match array.data_type() {
@@ -109,7 +109,7 @@ pub(super) fn fields<'a>(
     columns: &'a [ArrayRef],
     row: usize,
     depth: usize,
-) -> Result<Value<'a>, String> {
+) -> Result<Value<'a>, Message> {
     let mut cells = Vec::with_capacity(fields.len());
     for (field, column) in fields.iter().zip(columns) {
         let name = field.name().as_bytes();
@@ -119,11 +119,11 @@ pub(super) fn fields<'a>(
     Ok(Value::Struct(cells))
 }
 
-fn items<'a>(field: &Field, array: &'a dyn Array, rows: Range<usize>, depth: usize) -> Result<Value<'a>, String> {
+fn items<'a>(field: &Field, array: &'a dyn Array, rows: Range<usize>, depth: usize) -> Result<Value<'a>, Message> {
     rows.map(|row| cell(field, array, row, depth + 1)).collect::<Result<_, _>>().map(Value::List)
 }
 
-pub(super) fn cell<'a>(field: &Field, array: &'a dyn Array, row: usize, depth: usize) -> Result<Value<'a>, String> {
+pub(super) fn cell<'a>(field: &Field, array: &'a dyn Array, row: usize, depth: usize) -> Result<Value<'a>, Message> {
     macro_rules! read {
         ($type:ty) => {
             array.as_primitive::<$type>().value(row)
@@ -154,7 +154,7 @@ pub(super) fn cell<'a>(field: &Field, array: &'a dyn Array, row: usize, depth: u
     }
 
     Ok(match array.data_type() {
-        _ if depth > MAX_DEPTH => return Err(format!("a column has more than {MAX_DEPTH} levels")),
+        _ if depth > MAX_DEPTH => return Err(format!("a column has more than {MAX_DEPTH} levels").into()),
         _ if array.is_null(row) => Value::Null,
         DataType::Null => Value::Null,
         DataType::Boolean => Value::Bool(array.as_boolean().value(row)),
@@ -185,9 +185,9 @@ pub(super) fn cell<'a>(field: &Field, array: &'a dyn Array, row: usize, depth: u
         DataType::BinaryView => Value::Bytes(array.as_binary_view().value(row).into()),
         DataType::FixedSizeBinary(_) if annotations::is_interval(field) => {
             let name = field.name();
-            return Err(format!(
-                "column {name} has intervals, whose months a row cannot hold; {}",
-                Advice::LeaveColumnOut
+            return Err(Message::advised(
+                format!("column {name} has intervals, whose months a row cannot hold"),
+                Advice::LeaveColumnOut,
             ));
         }
         DataType::FixedSizeBinary(_) => {
@@ -258,7 +258,8 @@ pub(super) fn cell<'a>(field: &Field, array: &'a dyn Array, row: usize, depth: u
         }
         other => {
             let key = downcast_dictionary_array!(array => array.key(row), _ => None);
-            let unknown = || format!("column {} has the type {other}; {}", field.name(), Advice::LeaveColumnOut);
+            let unknown =
+                || Message::advised(format!("column {} has the type {other}", field.name()), Advice::LeaveColumnOut);
             let (key, dictionary) = key.zip(array.as_any_dictionary_opt()).ok_or_else(unknown)?;
             cell(field, &**dictionary.values(), key, depth)?
         }

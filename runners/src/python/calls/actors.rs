@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-use gristmill_engine::error::{CodeFailed, Error};
+use gristmill_engine::error::{CodeFailed, Error, Message};
 use gristmill_engine::job::Context;
 use gristmill_engine::job::sharing::Offers;
 use gristmill_engine::runner::{AttemptError, Failed};
@@ -169,7 +169,7 @@ impl Actors {
                     context.observer.exception(NAME, 0, data);
                 }
                 let task = NAME.into();
-                let place = String::new();
+                let place = Message::default();
                 return Err(Error::Code(Box::new(CodeFailed { task, attempts: 1, place, what, words, again: None })));
             }
         }
@@ -390,8 +390,8 @@ struct Actor<'a> {
 
 /// Builds a reply that fails the whole job.
 fn fatal(Failed { what, words }: Failed) -> Reply {
-    let payload = json!({"what": what, "words": words, "done": 0}).to_string().into();
-    Reply { kind: Answer::Failure, payload }
+    let failure = json!({"what": what.as_str(), "advice": what.advice(), "words": words, "done": 0});
+    Reply { kind: Answer::Failure, payload: failure.to_string().into() }
 }
 
 impl Actor<'_> {
@@ -449,11 +449,11 @@ impl Actor<'_> {
             match exchanged {
                 Ok(len) => sent += len,
                 Err(Failed { what, words }) if self.is_built && limits.may_buffer => {
-                    let what = format!("an instance ended before its close, and may have lost records: {what}");
+                    let what = Message::from("an instance ended before its close, and may have lost records: ") + what;
                     return Err(fatal(Failed { what, words }));
                 }
                 Err(failure) if self.is_built && closing.is_none() => {
-                    return Err(Reply { kind: Answer::Crash, payload: failure.what.into() });
+                    return Err(Reply::crash(&failure.what));
                 }
                 Err(failure) => return Err(fatal(failure)),
             }

@@ -124,7 +124,7 @@ pub(super) fn unpack_result(
         }
         frames = &frames[frame.whole.len()..];
     }
-    Ok(vec![Reply { kind: Answer::Crash, payload: "it ran on a helper, and crashed or returned too much data".into() }])
+    Ok(vec![Reply::crash(&"it ran on a helper, and crashed or returned too much data".into())])
 }
 
 impl Drop for AtHelpers<'_> {

@@ -6,6 +6,7 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
+use gristmill_engine::error::Message;
 use gristmill_engine::sizes::Size;
 
 use crate::python::frame::Answer;
@@ -17,6 +18,14 @@ const IN_MEMORY: usize = 8 << 20;
 pub(super) struct Reply {
     pub(super) kind: Answer,
     pub(super) payload: Vec<u8>,
+}
+
+impl Reply {
+    /// Says that the interpreter of a piece has died. `Crash` in python/gristmill/_calls/actors.py reads it.
+    pub(super) fn crash(what: &Message) -> Self {
+        let crash = serde_json::json!({"what": what.as_str(), "advice": what.advice()});
+        Self { kind: Answer::Crash, payload: crash.to_string().into() }
+    }
 }
 
 impl Reply {

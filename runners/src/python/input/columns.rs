@@ -3,13 +3,13 @@
 //! The frame is a pickled list with an entry for each column: its name, its form (the encoding of its cells), its
 //! cells, and the indexes of its null rows. `_codec/columns.py` lists the forms.
 
-use gristmill_engine::error::Advice;
+use gristmill_engine::error::{Advice, Message};
 use gristmill_engine::row::{Batch, Value, calendar};
 
 use crate::python::codec::pickle::Pickler;
 
 /// Appends the columns of a batch.
-pub(super) fn write(batch: &Batch, out: &mut Vec<u8>) -> Result<(), String> {
+pub(super) fn write(batch: &Batch, out: &mut Vec<u8>) -> Result<(), Message> {
     out.extend_from_slice(&(batch.len() as u32).to_le_bytes());
     let mut pickler = Pickler::new(out);
     let mut bytes = Vec::new();
@@ -34,7 +34,8 @@ pub(super) fn write(batch: &Batch, out: &mut Vec<u8>) -> Result<(), String> {
             pickler.bytes(&bytes);
         } else {
             pickler.begin_list();
-            let advice = |e| format!("{e}; {}, or use batch_format = \"pyarrow\"", Advice::LeaveItsColumnOut);
+            let advice =
+                |e: String| Message::advised(e, Advice::LeaveItsColumnOut) + ", or use batch_format = \"pyarrow\"";
             for cell in &cells {
                 pickler.value(cell).map_err(advice)?;
             }

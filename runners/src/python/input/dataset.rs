@@ -1,5 +1,6 @@
 //! Reads the records of a dataset for a mapper: pairs, batches, the packed rows of batches, or totals.
 
+use gristmill_engine::error::Message;
 use gristmill_engine::format::records;
 use gristmill_engine::row::{Batch, Unpacker};
 use gristmill_engine::totals::{Finished, Results};
@@ -42,7 +43,7 @@ impl DatasetRows {
 
     /// Returns how many bytes were consumed. A join returns early once it has produced `BATCH` bytes of frames, because
     /// a single pair may have many matches.
-    pub(crate) fn push(&mut self, bytes: &[u8], router: &mut Router, out: &mut Vec<u8>) -> Result<usize, String> {
+    pub(crate) fn push(&mut self, bytes: &[u8], router: &mut Router, out: &mut Vec<u8>) -> Result<usize, Message> {
         let mut taken = 0;
         let mut prefetched = 0;
         let before = router.frames.len();
@@ -71,7 +72,7 @@ impl DatasetRows {
     }
 
     #[inline]
-    fn add(&mut self, record: &[u8], router: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
+    fn add(&mut self, record: &[u8], router: &mut Router, out: &mut Vec<u8>) -> Result<(), Message> {
         if let Some(results) = &mut self.results {
             results.push(record)?;
             return if results.is_full() { self.flush_results(router, out) } else { Ok(()) };
@@ -143,7 +144,7 @@ impl DatasetRows {
         sends_batches && self.small_groups.add(&mut self.packed, &mut self.gathered)
     }
 
-    fn flush_pairs(&mut self, router: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
+    fn flush_pairs(&mut self, router: &mut Router, out: &mut Vec<u8>) -> Result<(), Message> {
         let mut needs_interpreter = self.pair_count > 0;
         if needs_interpreter && router.is_direct() {
             let is_taken = router.outlet.take_pairs(&self.pairs, out)?;
@@ -161,7 +162,7 @@ impl DatasetRows {
         Ok(())
     }
 
-    fn flush_packed(&mut self, router: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
+    fn flush_packed(&mut self, router: &mut Router, out: &mut Vec<u8>) -> Result<(), Message> {
         self.small_groups.flush(router, out)?;
 
         let gathered = self.gathered.take_whole();
@@ -173,7 +174,7 @@ impl DatasetRows {
     }
 
     /// Routes the totals so far. Without any, it passes on their columns.
-    fn flush_results(&mut self, router: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
+    fn flush_results(&mut self, router: &mut Router, out: &mut Vec<u8>) -> Result<(), Message> {
         let Some(results) = &mut self.results else { return Ok(()) };
         match results.finished()? {
             Finished::Batch(batch) => router.batch(&batch, out)?,
@@ -191,7 +192,7 @@ impl DatasetRows {
     }
 
     /// Flushes the buffered records. Fails if the dataset ends in the middle of a record.
-    pub(crate) fn finish(&mut self, router: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
+    pub(crate) fn finish(&mut self, router: &mut Router, out: &mut Vec<u8>) -> Result<(), Message> {
         if !self.reader.is_complete() {
             return Err(DAMAGED.into());
         }

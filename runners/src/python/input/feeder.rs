@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 
 use gristmill_engine::app::Format;
+use gristmill_engine::error::Message;
 use gristmill_engine::runner::{Attempt, BATCHES, BadRecord, Stage};
 use gristmill_engine::totals::Results;
 use serde_json::json;
@@ -132,7 +133,7 @@ impl Feeder {
 
     /// Ends the current file and announces the next one. The interpreter rejects a file whose format differs from the
     /// first file's.
-    pub(crate) fn next_input(&mut self, name: &str, format: Format, out: &mut Vec<u8>) -> Result<(), String> {
+    pub(crate) fn next_input(&mut self, name: &str, format: Format, out: &mut Vec<u8>) -> Result<(), Message> {
         if matches!(self.kind, Kind::Frames) != (format == BATCHES) {
             self.router.end_bypass();
         }
@@ -177,7 +178,7 @@ impl Feeder {
     ///
     /// # Errors
     /// Fails if a record is too long or invalid.
-    pub(crate) fn push(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<usize, String> {
+    pub(crate) fn push(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<usize, Message> {
         match &mut self.kind {
             Kind::Groups(groups) => {
                 groups.push(bytes, &mut self.router.frames).ok_or(DAMAGED)?;
@@ -232,7 +233,7 @@ impl Feeder {
     }
 
     /// Emits a frame for `self.batch[start..end]`.
-    fn emit(&mut self, start: usize, end: usize, out: &mut Vec<u8>) -> Result<(), String> {
+    fn emit(&mut self, start: usize, end: usize, out: &mut Vec<u8>) -> Result<(), Message> {
         if start < end {
             match &mut self.kind {
                 Kind::Csv(rows) => rows.push(&self.batch[start + 4..end], &mut self.router, out)?,
@@ -253,7 +254,7 @@ impl Feeder {
     ///
     /// # Errors
     /// Fails if a dataset ends within a record.
-    pub(crate) fn finish(&mut self, out: &mut Vec<u8>) -> Result<bool, String> {
+    pub(crate) fn finish(&mut self, out: &mut Vec<u8>) -> Result<bool, Message> {
         match &mut self.kind {
             Kind::Join(joiner) => {
                 let is_last = joiner.finish(&mut self.router, out)?;
@@ -277,7 +278,7 @@ impl Feeder {
     }
 
     /// Returns the answer to an [`Up::Fetch`](crate::python::frame::Up::Fetch).
-    pub(crate) fn fetch(&self, payload: &[u8]) -> Result<Vec<u8>, String> {
+    pub(crate) fn fetch(&self, payload: &[u8]) -> Result<Vec<u8>, Message> {
         if let Kind::Json(_) = self.kind
             && let Ok(number) = payload.try_into()
             && let Some(block) = self.router.held.lines(u64::from_le_bytes(number))
@@ -297,7 +298,7 @@ impl Feeder {
     }
 
     /// Set if the task's join has found no match, because its sides have keys of different types.
-    pub(crate) fn key_mismatch(&self) -> Option<super::probe::Mismatch> {
+    pub(crate) fn key_mismatch(&self) -> Option<Message> {
         if self.router.outlet.doubts.trusts_keys {
             return None;
         }

@@ -2,10 +2,9 @@
 //! share one table, and each receives only the pairs that the join keeps.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::sync::Arc;
 
-use gristmill_engine::error::Advice;
+use gristmill_engine::error::{Advice, Message};
 use gristmill_engine::format::records;
 use gristmill_engine::mem::multimap::{Builder, Multimap};
 
@@ -64,24 +63,13 @@ impl KeyTypes {
         }
     }
 
-    pub(crate) fn mismatch(&self) -> Option<Mismatch> {
+    pub(crate) fn mismatch(&self) -> Option<Message> {
         let types: BTreeSet<_> = self.first.values().map(|(_, name)| name.clone()).collect();
         if self.has_match || self.is_mixed || types.len() <= 1 {
             return None;
         }
-        Some(Mismatch { types: Vec::from_iter(types) })
-    }
-}
-
-/// The sides of a join have keys of these different types.
-pub(crate) struct Mismatch {
-    types: Vec<String>,
-}
-
-impl fmt::Display for Mismatch {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let types = self.types.join(" and ");
-        write!(f, "a join cannot match keys of the types {types}; {}", Advice::ConvertKeys)
+        let types = Vec::from_iter(types).join(" and ");
+        Some(Message::advised(format!("a join cannot match keys of the types {types}"), Advice::ConvertKeys))
     }
 }
 

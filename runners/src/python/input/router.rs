@@ -4,6 +4,7 @@
 //! Records that the outlet rejects go through the interpreter, which converts them or reports the error. To preserve
 //! the order, all later records of the task then go through the interpreter too.
 
+use gristmill_engine::error::Message;
 use gristmill_engine::row::{Batch, Value};
 
 use super::rows::{frame, of_batch};
@@ -81,7 +82,7 @@ impl Router {
     }
 
     /// Routes rows that were parsed from `len` bytes of text. Returns `false` if the caller must pickle them instead.
-    pub(crate) fn rows(&mut self, rows: &[Value<'_>], len: usize, out: &mut Vec<u8>) -> Result<bool, String> {
+    pub(crate) fn rows(&mut self, rows: &[Value<'_>], len: usize, out: &mut Vec<u8>) -> Result<bool, Message> {
         let mut is_taken = rows.is_empty();
         if !is_taken && self.is_direct() {
             is_taken = self.outlet.take_rows(rows, out)?;
@@ -101,7 +102,7 @@ impl Router {
 
     /// Like [`Router::rows`], for a batch. The batch is used only if the first function takes tables, or if it can go
     /// straight to the outlet.
-    pub(crate) fn parsed(&mut self, batch: &Batch, len: usize, out: &mut Vec<u8>) -> Result<bool, String> {
+    pub(crate) fn parsed(&mut self, batch: &Batch, len: usize, out: &mut Vec<u8>) -> Result<bool, Message> {
         if self.takes == Takes::Tables {
             frame(Down::Batch, Some(len), &[], self.frames_for_interpreter(), |out| batch.write_arrow(out))?;
             return Ok(true);
@@ -116,7 +117,7 @@ impl Router {
     }
 
     /// Passes a batch straight to the outlet if possible, and returns whether it did. Holds the batch if the task takes views.
-    pub(crate) fn take_batch(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<bool, String> {
+    pub(crate) fn take_batch(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<bool, Message> {
         if self.takes == Takes::Views {
             self.held.push(batch);
         }
@@ -130,7 +131,7 @@ impl Router {
     }
 
     /// Routes a batch of a dataset.
-    pub(crate) fn batch(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), String> {
+    pub(crate) fn batch(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), Message> {
         if batch.is_only_metadata() {
             return if self.keeps_tables { self.outlet.metadata(batch, out) } else { Ok(()) };
         }
@@ -153,13 +154,13 @@ impl Router {
     }
 
     /// Passes the payload of an [`Up::View`](crate::python::frame::Up::View) to the outlet.
-    pub(crate) fn write_view(&mut self, payload: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
+    pub(crate) fn write_view(&mut self, payload: &[u8], out: &mut Vec<u8>) -> Result<(), Message> {
         let view = View::read(payload, |number| self.held.get(number))?;
         self.outlet.view(&view, out)
     }
 
     /// Returns the rows of a view for the interpreter.
-    pub(super) fn fetch(&self, payload: &[u8]) -> Result<Vec<u8>, String> {
+    pub(super) fn fetch(&self, payload: &[u8]) -> Result<Vec<u8>, Message> {
         const INVALID: &str = "its question about a batch is invalid";
         let (as_arrow, view) = payload.split_first().ok_or(INVALID)?;
         let view = View::read(view, |number| self.held.get(number))?;

@@ -1,6 +1,6 @@
 //! The frames of rows and batches for an interpreter.
 
-use gristmill_engine::error::Advice;
+use gristmill_engine::error::{Advice, Message};
 use gristmill_engine::row::Batch;
 
 use super::columns;
@@ -33,21 +33,21 @@ pub(crate) fn frame<T>(
 }
 
 /// Appends a frame with the rows of a batch.
-pub(crate) fn of_batch(batch: &Batch, as_arrow: bool, out: &mut Vec<u8>) -> Result<(), String> {
+pub(crate) fn of_batch(batch: &Batch, as_arrow: bool, out: &mut Vec<u8>) -> Result<(), Message> {
     let kind = if as_arrow { Down::Batch } else { Down::Columns };
     frame(kind, None, &[], out, |out| content(batch, as_arrow, out))
 }
 
 /// Like [`of_batch`], without the frame.
-pub(super) fn content(batch: &Batch, as_arrow: bool, out: &mut Vec<u8>) -> Result<(), String> {
-    if as_arrow { batch.write_arrow(out) } else { columns::write(batch, out) }
+pub(super) fn content(batch: &Batch, as_arrow: bool, out: &mut Vec<u8>) -> Result<(), Message> {
+    if as_arrow { Ok(batch.write_arrow(out)?) } else { columns::write(batch, out) }
 }
 
 /// Pickles each row of a batch as a separate list, so that any subset of the rows can be passed to [`frame_of_rows`].
-pub(crate) fn pickle_each_row(batch: &Batch, out: &mut Vec<u8>) -> Result<(), String> {
+pub(crate) fn pickle_each_row(batch: &Batch, out: &mut Vec<u8>) -> Result<(), Message> {
     for row in batch.rows() {
         let mut list = Pickler::new(out);
-        list.value(&row?).map_err(|e| format!("{e}; {}", Advice::LeaveItsColumnOut))?;
+        list.value(&row?).map_err(|e| Message::advised(e, Advice::LeaveItsColumnOut))?;
         list.finish();
     }
     Ok(())

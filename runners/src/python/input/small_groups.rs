@@ -1,6 +1,7 @@
 //! Collects the small groups of `map_groups`, so that one batch carries many of them to the interpreter. Building and
 //! parsing a batch for each group would take much longer than its few rows.
 
+use gristmill_engine::error::Message;
 use gristmill_engine::row::{Batch, Unpacker};
 
 use super::router::Router;
@@ -43,7 +44,7 @@ impl SmallGroups {
     }
 
     /// Sends the groups to the interpreter.
-    pub(super) fn flush(&mut self, router: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
+    pub(super) fn flush(&mut self, router: &mut Router, out: &mut Vec<u8>) -> Result<(), Message> {
         if self.is_empty() {
             return Ok(());
         }

@@ -6,6 +6,7 @@
 
 use std::collections::VecDeque;
 
+use gristmill_engine::error::Message;
 use gristmill_engine::row::{Batch, Value};
 
 use super::rows;
@@ -77,7 +78,7 @@ impl Held {
 }
 
 /// Appends the frame for a batch that is held.
-pub(crate) fn frame(batch: &Batch, read: Option<&[String]>, out: &mut Vec<u8>) -> Result<(), String> {
+pub(crate) fn frame(batch: &Batch, read: Option<&[String]>, out: &mut Vec<u8>) -> Result<(), Message> {
     let as_arrow = false;
     rows::frame(Down::View, None, &[], out, |out| describe(batch, read, as_arrow, out))
 }
@@ -89,7 +90,7 @@ pub(crate) fn describe(
     read: Option<&[String]>,
     as_arrow: bool,
     out: &mut Vec<u8>,
-) -> Result<(), String> {
+) -> Result<(), Message> {
     let names = batch.names();
     let narrow = read.and_then(|read| {
         let is_read = |name: &&&str| read.iter().any(|column| column == *name);

@@ -7,7 +7,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use gristmill_engine::error::Error;
+use gristmill_engine::error::{Error, Message};
 use gristmill_engine::job::Context;
 use gristmill_engine::registry::Files;
 use gristmill_engine::runner::{AttemptError, Failed};
@@ -316,7 +316,9 @@ pub(crate) fn output(command: &Command, max_bytes: usize, stop: &AtomicBool) -> 
     while !stop.load(Ordering::Relaxed) {
         let has_ended = process.finish(&mut out)?.is_some();
         if out.len() > max_bytes {
-            return Err(Failed { what: format!("it printed more than {max_bytes} bytes"), words: Vec::new() }.into());
+            return Err(
+                Failed { what: format!("it printed more than {max_bytes} bytes").into(), words: Vec::new() }.into()
+            );
         }
         if has_ended {
             return Ok(out);
@@ -334,7 +336,7 @@ pub(crate) fn unloaded(name: &str, error: AttemptError, context: &Context<'_>) -
             for line in &words {
                 context.observer.log(name, line);
             }
-            Error::Usage(format!("{name} cannot be loaded: {what}"))
+            Error::Setting(Message::from(format!("{name} cannot be loaded: ")) + what)
         }
     }
 }

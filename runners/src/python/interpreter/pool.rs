@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{LazyLock, Mutex};
 
+use gristmill_engine::error::Message;
 use gristmill_engine::job::Observer;
 use gristmill_engine::runner::Failed;
 use gristmill_engine::sync::lock;
@@ -52,7 +53,7 @@ impl Interpreter {
     }
 
     /// Builds the error for a failure that the code has reported, including the last lines that the code printed.
-    pub(crate) fn failed(&mut self, what: String, words: Vec<String>) -> Failed {
+    pub(crate) fn failed(&mut self, what: Message, words: Vec<String>) -> Failed {
         match self.process() {
             Some(process) => process.failed(what, words),
             None => Failed { what, words },

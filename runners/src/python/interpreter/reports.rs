@@ -1,8 +1,10 @@
 //! Messages that interpreters send besides their output: the functions of a file, notes, warnings and failures.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Mutex;
 
+use gristmill_engine::error::{Advice, Message, Place};
 use gristmill_engine::job::Observer;
 use gristmill_engine::runner::{Counters, Failed};
 use gristmill_engine::stats::counters;
@@ -90,9 +92,8 @@ pub(crate) enum Precaution {
 }
 
 /// A failure that the code reported.
-#[derive(Default, Deserialize)]
 pub(crate) struct ReportedFailure {
-    pub(crate) what: String,
+    pub(crate) what: Message,
     /// The lines of the traceback.
     pub(crate) words: Vec<String>,
     /// Bytes of input processed before the failure.
@@ -103,16 +104,33 @@ pub(crate) struct ReportedFailure {
     pub(crate) precaution: Option<Precaution>,
 }
 
+/// `Failure` in python/gristmill/_script/failures.py.
+#[derive(Default, Deserialize)]
+struct SentFailure {
+    what: String,
+    /// Only in a failure of this program that an interpreter hands back.
+    #[serde(default)]
+    advice: Vec<(Advice, Range<usize>)>,
+    #[serde(default)]
+    place: Place,
+    words: Vec<String>,
+    done: u64,
+    exception: Option<String>,
+    precaution: Option<Precaution>,
+}
+
 impl ReportedFailure {
     pub(crate) fn of(payload: &[u8]) -> Self {
-        serde_json::from_slice(payload).unwrap_or_else(|e| Self {
+        let sent = serde_json::from_slice(payload).unwrap_or_else(|e| SentFailure {
             what: format!("it failed, and its error message is invalid: {e}"),
-            ..Self::default()
-        })
+            ..SentFailure::default()
+        });
+        let SentFailure { what, advice, place, words, done, exception, precaution } = sent;
+        Self { what: Message::with_advice(what, advice).at(place), words, done, exception, precaution }
     }
 }
 
-pub(crate) fn failed(what: impl Into<String>) -> Failed {
+pub(crate) fn failed(what: impl Into<Message>) -> Failed {
     Failed { what: what.into(), words: Vec::new() }
 }
 

@@ -3,7 +3,7 @@
 use std::borrow::Borrow;
 
 use gristmill_engine::convert::Encoder;
-use gristmill_engine::error::Advice;
+use gristmill_engine::error::{Advice, Message};
 use gristmill_engine::format::records;
 use gristmill_engine::row::{Batch, Value};
 use gristmill_engine::runner::{Counters, FileEnd};
@@ -95,11 +95,14 @@ impl Outlet {
     }
 
     /// Fails if a column that the plan orders by its values has categories in another order.
-    fn check_orders(&self, batch: &Batch) -> Result<(), String> {
+    fn check_orders(&self, batch: &Batch) -> Result<(), Message> {
         for name in &self.doubts.doubted_columns {
             let column = batch.select(&[name]);
             if column.is_some_and(|column| column.column_with_own_order().is_some()) {
-                return Err(format!("the column '{name}' has ordered categories; {}", Advice::StoreCategories));
+                return Err(Message::advised(
+                    format!("the column '{name}' has ordered categories"),
+                    Advice::StoreCategories,
+                ));
             }
         }
         Ok(())
@@ -147,13 +150,13 @@ impl Outlet {
         if self.packs() { batch.can_be_packed() } else { true }
     }
 
-    pub(crate) fn batch(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), String> {
+    pub(crate) fn batch(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), Message> {
         if let Some(census) = &mut self.census {
-            return census.batch(batch);
+            return Ok(census.batch(batch)?);
         }
         self.check_orders(batch)?;
         if let Some(totals) = &mut self.totals {
-            return totals.add_batch(batch, out);
+            return Ok(totals.add_batch(batch, out)?);
         }
 
         match (&mut self.encoder, &self.end) {
@@ -165,7 +168,7 @@ impl Outlet {
                 self.number += batch.len() as u64;
                 Ok(())
             }
-            (_, End::Stream) => write_stream_frame(ARROW_FRAME, out, |out| batch.write_arrow(out)),
+            (_, End::Stream) => write_arrow_frame(batch, out),
             (_, End::Groups(_)) if !batch.is_empty() => {
                 self.keep_metadata(batch, out)?;
                 let batch = batch.without_metadata();
@@ -177,15 +180,15 @@ impl Outlet {
             }
             (_, End::Side(_)) => {
                 self.number += (ROW_BYTES * batch.len() + batch.decoded_size()) as u64;
-                batch.store(&mut self.record, out)
+                Ok(batch.store(&mut self.record, out)?)
             }
-            (_, End::Pairs | End::Batches) => batch.store(&mut self.record, out),
+            (_, End::Pairs | End::Batches) => Ok(batch.store(&mut self.record, out)?),
             _ => self.pack_by_columns(batch, out),
         }
     }
 
     /// Writes a metadata-only batch, unless it repeats the previous one.
-    pub(crate) fn metadata(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), String> {
+    pub(crate) fn metadata(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), Message> {
         let mut stored = Vec::new();
         batch.store(&mut self.record, &mut stored)?;
         if stored == self.metadata {
@@ -195,7 +198,7 @@ impl Outlet {
 
         match (&mut self.encoder, &self.end) {
             (Some(encoder), _) => return encoder.batch(batch, out),
-            (_, End::Stream) => return write_stream_frame(ARROW_FRAME, out, |out| batch.write_arrow(out)),
+            (_, End::Stream) => return write_arrow_frame(batch, out),
             (_, End::Columns(_)) => return self.batch(batch, out),
             (_, End::Pairs | End::Count | End::Totals(_)) => {}
             _ => out.extend_from_slice(&self.metadata),
@@ -204,7 +207,7 @@ impl Outlet {
     }
 
     /// Writes a batch's metadata separately, because its rows are stored without it.
-    fn keep_metadata(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), String> {
+    fn keep_metadata(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), Message> {
         match batch.only_metadata() {
             Some(metadata) => self.metadata(&metadata, out),
             None => Ok(()),
@@ -212,7 +215,7 @@ impl Outlet {
     }
 
     /// Writes the buffered batches as records. Must be called before writing any other row, to preserve the order.
-    fn flush_gathered(&mut self, out: &mut Vec<u8>) -> Result<(), String> {
+    fn flush_gathered(&mut self, out: &mut Vec<u8>) -> Result<(), Message> {
         let End::Groups(names) = self.end.clone() else { return Ok(()) };
         for piece in self.gathered.take(&names) {
             let group = match piece {
@@ -236,7 +239,7 @@ impl Outlet {
         Ok(())
     }
 
-    fn pack_by_columns(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), String> {
+    fn pack_by_columns(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), Message> {
         let keys = batch.select(&self.needed_columns).ok_or(INVALID)?;
         let columns = (0..self.needed_columns.len()).map(|n| keys.column(n)).collect::<Result<Vec<_>, _>>()?;
         let write_key = |outlet: &mut Self, row: usize| {
@@ -255,7 +258,7 @@ impl Outlet {
     }
 
     /// Writes the rows of a view: as a batch, unless a column has mixed types.
-    pub(crate) fn view(&mut self, view: &View<'_>, out: &mut Vec<u8>) -> Result<(), String> {
+    pub(crate) fn view(&mut self, view: &View<'_>, out: &mut Vec<u8>) -> Result<(), Message> {
         if let Some(batch) = view.batch()
             && self.accepts(&batch)
         {
@@ -286,7 +289,7 @@ impl Outlet {
 
     /// Appends a pair for each row of a batch. The callback `key` must overwrite `self.record` with the key of the
     /// given row.
-    fn pack(&mut self, batch: &Batch, key: impl Fn(&mut Self, usize), out: &mut Vec<u8>) -> Result<(), String> {
+    fn pack(&mut self, batch: &Batch, key: impl Fn(&mut Self, usize), out: &mut Vec<u8>) -> Result<(), Message> {
         self.keep_metadata(batch, out)?;
         let mut row = 0;
         batch.pack(&mut |[head, cells]| {
@@ -305,7 +308,8 @@ impl Outlet {
             self.record.extend_from_slice(head);
             self.record.extend_from_slice(cells);
             records::write(&self.record, out);
-        })
+        })?;
+        Ok(())
     }
 
     /// Whether the pair whose key is in `self.record` must be written.
@@ -334,7 +338,7 @@ impl Outlet {
     }
 
     /// Writes rows that bypass the interpreter. Returns `false`, and writes nothing, if any row needs the interpreter.
-    pub(crate) fn take_rows(&mut self, rows: &[Value<'_>], out: &mut Vec<u8>) -> Result<bool, String> {
+    pub(crate) fn take_rows(&mut self, rows: &[Value<'_>], out: &mut Vec<u8>) -> Result<bool, Message> {
         if let Some(census) = &mut self.census {
             census.rows(rows);
             return Ok(true);
@@ -376,7 +380,7 @@ impl Outlet {
     }
 
     /// Writes pairs that bypass the interpreter. Returns `false`, and writes nothing, if any pair needs the interpreter.
-    pub(crate) fn take_pairs(&mut self, pairs: &[u8], out: &mut Vec<u8>) -> Result<bool, String> {
+    pub(crate) fn take_pairs(&mut self, pairs: &[u8], out: &mut Vec<u8>) -> Result<bool, Message> {
         if let Some(census) = &mut self.census {
             census.pairs(pairs)?;
             return Ok(true);
@@ -417,7 +421,7 @@ impl Outlet {
 
     /// Writes marshalled rows under the keys of their columns. Returns `false`, and writes nothing, if any row needs the
     /// interpreter.
-    fn take_keyed(&mut self, rows: &[&[u8]], out: &mut Vec<u8>) -> Result<bool, String> {
+    fn take_keyed(&mut self, rows: &[&[u8]], out: &mut Vec<u8>) -> Result<bool, Message> {
         let names = self.end.keys().unwrap_or_default();
         let mut list = Vec::new();
         begin(mark::LIST, 2 * rows.len(), &mut list);
@@ -440,7 +444,7 @@ impl Outlet {
     }
 
     /// Writes a list of pairs from the interpreter.
-    pub(crate) fn pairs(&mut self, list: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
+    pub(crate) fn pairs(&mut self, list: &[u8], out: &mut Vec<u8>) -> Result<(), Message> {
         self.flush_gathered(out)?;
         let written = match self.end {
             End::Stream => write_stream_frame(PAIRS_FRAME, out, |out| {
@@ -478,7 +482,7 @@ impl Outlet {
     }
 
     /// Appends the last records, and adds to the task's counters.
-    pub(crate) fn finish(&mut self, counters: &mut Counters, out: &mut Vec<u8>) -> Result<(), String> {
+    pub(crate) fn finish(&mut self, counters: &mut Counters, out: &mut Vec<u8>) -> Result<(), Message> {
         self.flush_gathered(out)?;
         if matches!(self.end, End::Side(_)) && self.number > 0 {
             counters.insert(Join::EXTRA_BYTES_COUNTER.into(), self.number as i64);
@@ -523,6 +527,10 @@ fn select_fields<'v>(row: &Value<'v>, names: &'v [String]) -> Value<'v> {
         Some((name.as_bytes().into(), cell))
     });
     Value::Struct(fields.collect())
+}
+
+fn write_arrow_frame(batch: &Batch, out: &mut Vec<u8>) -> Result<(), Message> {
+    Ok(write_stream_frame(ARROW_FRAME, out, |out| batch.write_arrow(out))?)
 }
 
 /// Appends a frame of [`End::Stream`]: the length of its content in 64 bits, its kind, and the content.

@@ -9,6 +9,7 @@
 //!
 //! Each part is in marshal's format. Row numbers and list lengths are packed into `bytes`, with 32 bits for each.
 
+use gristmill_engine::error::Message;
 use gristmill_engine::row::{Batch, Level, Value};
 
 use crate::python::codec::marshal::{Reader, mark};
@@ -153,7 +154,7 @@ impl<'v> View<'v> {
         Batch::of_columns(self.kept.len(), &columns.collect::<Option<Vec<_>>>()?).ok()
     }
 
-    pub(super) fn rows(&self) -> Result<Vec<Value<'_>>, String> {
+    pub(super) fn rows(&self) -> Result<Vec<Value<'_>>, Message> {
         let mut rows = vec![Vec::new(); self.kept.len()];
         for (name, column) in &self.columns {
             let cells = match column {

@@ -9,14 +9,14 @@ pub(crate) mod limit;
 pub(crate) mod precautions;
 
 use gristmill_engine::app::Format;
-use gristmill_engine::error::Advice;
+use gristmill_engine::error::{Advice, Message};
 use gristmill_engine::format::records;
 use gristmill_engine::input::PartitionCell;
 use gristmill_engine::job::Observer;
 use gristmill_engine::row::Batch;
 use gristmill_engine::runner::{Attempt, AttemptError, BadRecord, Counters, Failed, FileEnd, RangeRequest, Session};
-use gristmill_engine::stats::counters;
 use gristmill_engine::stats::functions::Figures;
+use gristmill_engine::stats::{counters, reason_of};
 use serde::Deserialize;
 
 use super::calls::{Calls, Closed};
@@ -299,9 +299,10 @@ impl<'t> Task<'t> {
         }
 
         let bad = self.feeder.bad_records();
-        let Some(BadRecord { at, reason, .. }) = bad.first() else { return Ok(()) };
+        let Some(BadRecord { at, reason, record }) = bad.first() else { return Ok(()) };
         self.done = *at as u64;
-        Err(failed(format!("a record cannot be read: {reason}; {}", Advice::SkipBadRecords)))
+        let problem = Message::from("a record cannot be read: ") + reason_of(reason, record);
+        Err(failed(Message::advised(problem, Advice::SkipBadRecords)))
     }
 
     /// If the task streams its output, moves `out` into the stream. Call this before returning to the engine, which
@@ -619,7 +620,7 @@ impl Session for Task<'_> {
             }
 
             if let Some(mismatch) = self.feeder.key_mismatch() {
-                return Err(failed(mismatch.to_string()));
+                return Err(failed(mismatch));
             }
             if let Some(note) = &self.feeder.note() {
                 self.notes.add(note, self.job_observer);

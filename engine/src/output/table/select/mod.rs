@@ -24,14 +24,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::append::Removal;
 use super::ledger::{FIRST_NUMBERED, Known, Ledger, PARTLY_READ, UNTRACED, stamp};
 use super::{Append, Changed, Choices, Table};
-use crate::error::Advice;
+use crate::error::{Advice, Message};
 use crate::mem::digest::Digest;
 use crate::output::commit::PartEntry;
 pub(super) use content::Content;
 pub use examiner::{Examined, Examiner};
 use unrecorded::Unrecorded;
-
-const REBUILD: Advice = Advice::Rebuild;
 
 /// The most bytes of new files that a job reads for their digests, unless the files are on its own machine.
 pub const MAX_DIGESTED_BYTES: u64 = 4 << 30;
@@ -67,7 +65,7 @@ enum Stale {
     /// The input was merged with rows that the table has not had. A redo changes no row, so it needs no permission.
     Merged,
     /// Holds the refusal for a job that has not asked for a redo.
-    Changed(String),
+    Changed(Message),
 }
 
 /// The inputs of a job, while they are compared with those that its table has recorded.
@@ -134,7 +132,7 @@ impl<'t> Selection<'t> {
     ///
     /// # Errors
     /// Fails, with the reason and a way out, if the job could double rows or keep wrong ones.
-    pub fn finish(mut self) -> Result<Append, String> {
+    pub fn finish(mut self) -> Result<Append, Message> {
         if self.choices.rebuilds {
             self.check_rebuild()?;
             self.forget(|_| true);
@@ -271,7 +269,7 @@ impl<'t> Selection<'t> {
     }
 
     /// Lets the job replace the batches of all stale inputs.
-    fn redo_stale(&mut self) -> Result<(), String> {
+    fn redo_stale(&mut self) -> Result<(), Message> {
         let mut batches = BTreeMap::new();
         for (name, stale) in &self.stale {
             let Some(known) = self.ledger.inputs.get(name) else { continue };
@@ -282,9 +280,8 @@ impl<'t> Selection<'t> {
             }
 
             if known.batch == UNTRACED {
-                return Err(format!(
-                    "it must read its input {name} again, but cannot tell which rows came from it; {REBUILD}"
-                ));
+                let problem = format!("it must read its input {name} again, but cannot tell which rows came from it");
+                return Err(Message::advised(problem, Advice::Rebuild));
             }
             batches.entry(known.batch).or_insert(name);
         }
@@ -294,10 +291,11 @@ impl<'t> Selection<'t> {
             let Some(cause) = batches.get(&known.batch) else { continue };
             let is_needed = !known.is_empty() && !self.stale.contains_key(name);
             if is_needed && !self.files.contains_key(name) {
-                return Err(format!(
+                let problem = format!(
                     "it cannot tell the rows of its input {cause} from those of {name}, which is not among the inputs; \
-                     bring that file back, or {REBUILD}"
-                ));
+                     bring that file back, or "
+                );
+                return Err(Message::from(problem) + Advice::Rebuild);
             }
             members.insert(name.clone());
         }
@@ -326,17 +324,17 @@ impl Table {
     ///
     /// # Errors
     /// Fails, with the reason, if the next job with `--only-new` would add the same rows again.
-    pub fn check_overwrite(&self, folder: &str, sources: &BTreeSet<String>, rebuilds: bool) -> Result<(), String> {
+    pub fn check_overwrite(&self, folder: &str, sources: &BTreeSet<String>, rebuilds: bool) -> Result<(), Message> {
         const FORGETS: &str = "the job would forget which files it has had, so that the next one would add them again";
         if !self.has_inputs() {
             return Ok(());
         }
 
         if sources.iter().any(|source| source.starts_with(folder)) {
-            return Err(format!("{FORGETS}; {}", Advice::KeepInputs));
+            return Err(Message::advised(FORGETS, Advice::KeepInputs));
         }
         if !rebuilds && sources.iter().any(|source| self.knows_source(source)) {
-            return Err(format!("{FORGETS}; {}", Advice::RecordInputs));
+            return Err(Message::advised(FORGETS, Advice::RecordInputs));
         }
         Ok(())
     }
@@ -355,14 +353,15 @@ fn prefixes(name: &str) -> impl Iterator<Item = &str> {
     name.rmatch_indices('/').map(|(slash, _)| &name[..=slash]).chain([""])
 }
 
-fn changed_file(name: &str, known: &Known) -> String {
+fn changed_file(name: &str, known: &Known) -> Message {
     if known.stamp == PARTLY_READ {
-        return format!(
-            "a job has written rows of {name}, and has not recorded that file; {}",
-            Advice::SettlePartlyRead
+        return Message::advised(
+            format!("a job has written rows of {name}, and has not recorded that file"),
+            Advice::SettlePartlyRead,
         );
     }
 
-    let replace = if known.batch == UNTRACED { REBUILD } else { Advice::RedoChange };
-    format!("its input {name} has changed since it was added; {}, or {replace}", Advice::AcceptChange)
+    let replace = if known.batch == UNTRACED { Advice::Rebuild } else { Advice::RedoChange };
+    let problem = format!("its input {name} has changed since it was added");
+    Message::advised(problem, Advice::AcceptChange) + ", or " + replace
 }

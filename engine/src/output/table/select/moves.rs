@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Offered, Selection, prefixes};
-use crate::error::Advice;
+use crate::error::{Advice, Message};
 use crate::output::table::ledger::{Known, Ledger};
 
 /// A recorded input, and an offered file that has the same length and the same name within its source.
@@ -94,7 +94,7 @@ impl Selection<'_> {
     }
 
     /// Settles the doubtful moves as the user has chosen.
-    pub(super) fn settle_moves(&mut self) -> Result<(), String> {
+    pub(super) fn settle_moves(&mut self) -> Result<(), Message> {
         if self.choices.moved == Some(false) {
             return Ok(());
         }
@@ -117,7 +117,10 @@ impl Selection<'_> {
             let Move { new, old } = &candidate;
             if self.choices.moved.is_none() {
                 let name = &alike[0];
-                return Err(format!("{new}{name} looks like its input {old}{name}; {}", Advice::SayIfMoved));
+                return Err(Message::advised(
+                    format!("{new}{name} looks like its input {old}{name}"),
+                    Advice::SayIfMoved,
+                ));
             }
 
             self.rename(&candidate);
@@ -129,9 +132,9 @@ impl Selection<'_> {
         for candidate in self.moved_with_table() {
             let Move { new, old } = &candidate;
             if self.choices.moved.is_none() {
-                return Err(format!(
-                    "it was copied, and {new} may be a copy of its source {old}; {}",
-                    Advice::SayIfMoved
+                return Err(Message::advised(
+                    format!("it was copied, and {new} may be a copy of its source {old}"),
+                    Advice::SayIfMoved,
                 ));
             }
             self.rename(&candidate);
@@ -234,7 +237,7 @@ impl Selection<'_> {
 
 /// Fails if one of `name` and the recorded names is a local path and the other is a name in a cluster's folder, so that
 /// both may refer to the same file.
-fn check_alias(ledger: &Ledger, name: &str) -> Result<(), String> {
+fn check_alias(ledger: &Ledger, name: &str) -> Result<(), Message> {
     let may_be_alias = |other: &&String| {
         let either_is_url = name.contains("://") || other.contains("://");
         let only_one_is_local = name.starts_with('/') != other.starts_with('/');
@@ -242,11 +245,13 @@ fn check_alias(ledger: &Ledger, name: &str) -> Result<(), String> {
     };
 
     match ledger.inputs.keys().find(may_be_alias) {
-        Some(other) => Err(format!(
-            "its inputs have names such as {other}, so it cannot tell whether it already has {name}; \
-             fill it either on a cluster or without one, or {}",
-            Advice::CompareFiles
-        )),
+        Some(other) => {
+            let problem = format!(
+                "its inputs have names such as {other}, so it cannot tell whether it already has {name}; \
+             fill it either on a cluster or without one, or "
+            );
+            Err(Message::from(problem) + Advice::CompareFiles)
+        }
         None => Ok(()),
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::renames::original_name;
 use super::{Selection, prefixes};
-use crate::error::Advice;
+use crate::error::{Advice, Message};
 use crate::output::table::ledger::UNTRACED;
 
 /// Number of the inputs that a rebuild leaves out, and that are looked up. Any further ones count as deleted.
@@ -12,7 +12,7 @@ const MAX_LOOKUPS: usize = 10_000;
 
 impl Selection<'_> {
     /// Fails if the table has rows of an input that the rebuild does not read, and that no longer exists.
-    pub(super) fn check_rebuild(&mut self) -> Result<(), String> {
+    pub(super) fn check_rebuild(&mut self) -> Result<(), Message> {
         self.follow_renames()?;
 
         let is_deleted = |name: &&str| self.is_in_place(name, &self.ledger.inputs[*name]) != Some(true);
@@ -22,7 +22,7 @@ impl Selection<'_> {
             [name] => format!("its input {name}, which is gone"),
             [name, ..] => format!("{} inputs that are gone, such as {name}", deleted.len()),
         };
-        Err(format!("the rebuild would lose the rows of {inputs}; {}", Advice::RestoreOrDropDeleted))
+        Err(Message::advised(format!("the rebuild would lose the rows of {inputs}"), Advice::RestoreOrDropDeleted))
     }
 
     /// The inputs that [`Self::check_rebuild`] asks about.

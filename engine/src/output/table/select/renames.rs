@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::content::{Content, lasting, unpacked_name};
 use super::{Offered, Selection};
-use crate::error::Advice;
+use crate::error::{Advice, Message};
 use crate::output::table::ledger::Known;
 
 /// Separates the name of a deleted input from a number, if another input has taken that name. No file has such a name.
@@ -106,7 +106,7 @@ impl Selection<'_> {
     }
 
     /// Gives the records of renamed inputs their new names.
-    pub(super) fn follow_renames(&mut self) -> Result<(), String> {
+    pub(super) fn follow_renames(&mut self) -> Result<(), Message> {
         self.skip_repacked_copies();
 
         let mut records = Vec::new();
@@ -114,7 +114,10 @@ impl Selection<'_> {
             // A rebuild reads the file either way.
             if verdict == Verdict::Doubtful && self.choices.moved.is_none() && !self.choices.rebuilds {
                 let old = original_name(&old);
-                return Err(format!("{new} looks like its input {old}, which is gone; {}", Advice::SayIfMoved));
+                return Err(Message::advised(
+                    format!("{new} looks like its input {old}, which is gone"),
+                    Advice::SayIfMoved,
+                ));
             }
 
             let Some(mut known) = self.ledger.inputs.remove(&old) else { continue };

@@ -2,7 +2,7 @@
 //! whether a later job would add them again.
 
 use super::Selection;
-use crate::error::Advice;
+use crate::error::{Advice, Message};
 use crate::output::table::ledger::{Known, UNTRACED};
 use crate::output::table::listed::split_extension;
 use crate::output::table::{Action, Table, with_records};
@@ -45,7 +45,7 @@ impl Unrecorded {
 
 impl Selection<'_> {
     /// Settles whether the table already has the rows of the new files, as the user has chosen.
-    pub(super) fn settle_unrecorded(&mut self) -> Result<(), String> {
+    pub(super) fn settle_unrecorded(&mut self) -> Result<(), Message> {
         if self.unrecorded == Unrecorded::Nothing || self.choices.already_added == Some(false) {
             return Ok(());
         }
@@ -59,9 +59,9 @@ impl Selection<'_> {
             }
 
             if self.choices.already_added.is_none() {
-                return Err(format!(
-                    "it has rows whose inputs were not recorded, so it may already have those of {name}; {}",
-                    Advice::SayIfAdded
+                return Err(Message::advised(
+                    format!("it has rows whose inputs were not recorded, so it may already have those of {name}"),
+                    Advice::SayIfAdded,
                 ));
             }
             let known =

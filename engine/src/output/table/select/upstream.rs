@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::moves::Move;
 use super::{Selection, Stale, prefixes};
-use crate::error::Advice;
+use crate::error::{Advice, Message};
 use crate::output::table::history::Record;
 use crate::output::table::ledger::{Known, PARTLY_READ, UNTRACED};
 use crate::output::table::listed::{is_versioned, partition_of, version_of};
@@ -212,17 +212,17 @@ fn parts_by_version(table: &Table) -> BTreeMap<u64, Vec<&str>> {
     parts
 }
 
-fn changed_table(folder: &str, record: &Record) -> String {
+fn changed_table(folder: &str, record: &Record) -> Message {
     let table = folder.trim_end_matches('/');
     let version = record.summary.version;
     let action = record.summary.action.name();
-    format!(
-        "version {version} of its input {table} ({action}) has removed rows that were already added; {}",
-        Advice::FollowRemoval
+    Message::advised(
+        format!("version {version} of its input {table} ({action}) has removed rows that were already added"),
+        Advice::FollowRemoval,
     )
 }
 
-fn replaced_table(folder: &str) -> String {
+fn replaced_table(folder: &str) -> Message {
     let table = folder.trim_end_matches('/');
-    format!("its input {table} no longer has parts that were already added; {}", Advice::SettleLostParts)
+    Message::advised(format!("its input {table} no longer has parts that were already added"), Advice::SettleLostParts)
 }

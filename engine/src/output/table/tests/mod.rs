@@ -21,7 +21,7 @@ fn table(names: &[&str]) -> Table {
 }
 
 fn commit(table: &Table, append: &Append, job: &str, names: &[&str]) -> Result<Commit, String> {
-    table.commit(&Addition::from_output(append, job, &output(names), Schema::default(), [])?)
+    Ok(table.commit(&Addition::from_output(append, job, &output(names), Schema::default(), [])?)?)
 }
 
 #[test]

@@ -7,6 +7,7 @@ mod header;
 use std::borrow::Cow;
 
 use gristmill_engine::codec::charset::check_utf8;
+use gristmill_engine::error::Message;
 use gristmill_engine::format::chunk::{Csv, Table};
 use gristmill_engine::row::{Batch, Value};
 use gristmill_engine::runner::BadRecord;
@@ -44,7 +45,13 @@ impl CsvRows {
     }
 
     /// Parses the first record of a file, which takes `len` bytes of the input.
-    fn push_header(&mut self, record: &[u8], len: usize, router: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
+    fn push_header(
+        &mut self,
+        record: &[u8],
+        len: usize,
+        router: &mut Router,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Message> {
         let table = Table::new(self.csv, record);
         let header = self.header.insert(Header::new(table, &self.read, &self.partition)?);
 
@@ -70,7 +77,7 @@ impl CsvRows {
     }
 
     /// Parses the task's next record and routes its rows. `record` excludes the length prefix of 4 bytes.
-    pub(crate) fn push(&mut self, record: &[u8], router: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
+    pub(crate) fn push(&mut self, record: &[u8], router: &mut Router, out: &mut Vec<u8>) -> Result<(), Message> {
         let len = 4 + record.len();
         let bytes_read = self.bytes_read;
         self.bytes_read += len;
@@ -189,7 +196,7 @@ fn takes_batches(read: &Read, router: &mut Router) -> bool {
 
 /// Routes the batch of `len` bytes of input, whose rows begin at `offsets`. Returns `false` if the caller must route
 /// its rows instead.
-fn route(batch: &Batch, offsets: &[u32], len: usize, router: &mut Router, out: &mut Vec<u8>) -> Result<bool, String> {
+fn route(batch: &Batch, offsets: &[u32], len: usize, router: &mut Router, out: &mut Vec<u8>) -> Result<bool, Message> {
     if router.takes != Takes::Views {
         return router.parsed(batch, len, out);
     }

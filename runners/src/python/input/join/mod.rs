@@ -21,6 +21,7 @@ pub(crate) use sorted::{Shuffling, written_key};
 use super::probe::KeyTypes;
 use super::router::Router;
 use crate::python::plan::ByName;
+use gristmill_engine::error::Message;
 use window::Window;
 
 /// A join algorithm: broadcast or sort-merge.
@@ -59,7 +60,7 @@ impl Joiner {
     }
 
     /// Returns how many bytes were consumed. Stops after one full window, because a row may have many matches.
-    pub(crate) fn push(&mut self, bytes: &[u8], router: &mut Router, out: &mut Vec<u8>) -> Result<usize, String> {
+    pub(crate) fn push(&mut self, bytes: &[u8], router: &mut Router, out: &mut Vec<u8>) -> Result<usize, Message> {
         let mut taken = 0;
         while taken < bytes.len() {
             let needs_input = self.strategy.resume(&mut self.window)?;
@@ -73,7 +74,7 @@ impl Joiner {
     }
 
     /// Emits the next window after the input has ended. Returns whether it was the last.
-    pub(crate) fn finish(&mut self, router: &mut Router, out: &mut Vec<u8>) -> Result<bool, String> {
+    pub(crate) fn finish(&mut self, router: &mut Router, out: &mut Vec<u8>) -> Result<bool, Message> {
         loop {
             let needs_input = self.strategy.resume(&mut self.window)?;
             if !needs_input {

@@ -104,7 +104,7 @@ impl Session for Shuffling {
         self.reader = reader;
         match read {
             Some(()) => Ok(input.len()),
-            None => Err(Failed { what, words: Vec::new() }),
+            None => Err(Failed { what: what.into(), words: Vec::new() }),
         }
     }
 

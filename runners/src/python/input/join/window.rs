@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use gristmill_engine::error::Message;
 use gristmill_engine::row::{Batch, Value};
 
 use super::shapes;
@@ -82,7 +83,7 @@ impl Rows {
         if merges { Batch::of_unpadded_rows(&rows) } else { Batch::of_exact_rows(&rows) }
     }
 
-    fn of_batch(batch: &Batch) -> Result<Self, String> {
+    fn of_batch(batch: &Batch) -> Result<Self, Message> {
         let mut rows = Self::default();
         for row in batch.rows() {
             tags::write(&row?, mark::LIST, &mut rows.bytes);
@@ -170,7 +171,7 @@ impl Window {
     }
 
     /// Emits all pairs, and empties the window.
-    pub(super) fn flush(&mut self, router: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
+    pub(super) fn flush(&mut self, router: &mut Router, out: &mut Vec<u8>) -> Result<(), Message> {
         self.has_emitted |= !self.is_empty();
         self.numbers.clear();
         self.pairs = 0;
@@ -191,7 +192,7 @@ impl Window {
         left_names: &BTreeSet<String>,
         router: &mut Router,
         out: &mut Vec<u8>,
-    ) -> Result<(), String> {
+    ) -> Result<(), Message> {
         let tables = [self.table(LEFT, kinds[LEFT], &rows[LEFT])?, self.table(RIGHT, kinds[RIGHT], &rows[RIGHT])?];
         let has_types = tables.iter().flatten().any(Batch::has_types);
         let batch = |side: usize| match &tables[side] {
@@ -248,7 +249,7 @@ impl Window {
 
     /// Emits the last pairs. If the join has no results, emits an empty batch, so that the output still has its
     /// columns. Also forwards the metadata of both sides.
-    pub(super) fn finish(&mut self, router: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
+    pub(super) fn finish(&mut self, router: &mut Router, out: &mut Vec<u8>) -> Result<(), Message> {
         self.flush(router, out)?;
 
         let knows_both_schemas = self.templates.iter().all(|side| !side.all.is_empty());

@@ -6,6 +6,7 @@ mod partition;
 mod sinks;
 
 use gristmill_engine::codec::charset::check_utf8;
+use gristmill_engine::error::Message;
 use gristmill_engine::runner::BadRecord;
 
 use super::partition::Partition;
@@ -38,7 +39,7 @@ impl JsonRows {
     }
 
     /// Parses a block of whole lines, and passes its rows to the router.
-    pub(crate) fn push(&mut self, block: &[u8], router: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
+    pub(crate) fn push(&mut self, block: &[u8], router: &mut Router, out: &mut Vec<u8>) -> Result<(), Message> {
         let earlier_bad = self.bad.len();
         let columns = std::mem::take(&mut self.columns);
 
