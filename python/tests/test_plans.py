@@ -40,11 +40,14 @@ def test_plans_have_only_such_names(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.parametrize(
     "version, advice",
-    [(plan.VERSION - 1, "older.*install the package.*run the script again"), (plan.VERSION + 1, "newer.*upgrade the cluster")],
+    [
+        (plan.VERSION - 1, "earlier release.*install the package.*run the script again"),
+        (plan.VERSION + 1, "later release.*upgrade the cluster"),
+    ],
 )
 def test_another_release_is_told_what_to_install(version: int, advice: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(plan, "VERSION", version)
-    with pytest.raises(gm.TaskError, match=advice):
+    with pytest.raises(gm.JobError, match=advice):
         gm.from_list([1]).map(abs).collect()
 
 

@@ -524,6 +524,7 @@ class Action:
         )
         limited = limited_of(planner, place._cluster)
         description = {**planner.description(), **job_settings, **limited.settings}
+        description["version"] = plan.VERSION
         description["reads"] = list(map(self.with_intake, planner.reads, planner.inputs.values()))
         if caption:
             description["caption"] = caption

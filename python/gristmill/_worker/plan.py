@@ -13,7 +13,6 @@ import functools
 import importlib
 import os
 import pickle
-import re
 import sys
 import time
 from typing import IO, TYPE_CHECKING, Any, Iterable, Iterator, Mapping, NamedTuple, Sequence
@@ -46,7 +45,7 @@ if TYPE_CHECKING:
     from gristmill._checkpoint.observer import Given
 
 # Workers run only plans of their own version. Increment it in each release that changes what a plan
-# holds or means.
+# holds or means, here and in runners/src/python/plan/mod.rs.
 VERSION = 14
 # Environment variables that the program sets, and that the caller's environment must not override.
 PROGRAM_VARIABLES = ("OMP_NUM_THREADS", "PYTHONHASHSEED")
@@ -166,6 +165,7 @@ def header() -> str:
     """The header of a plan.
 
     It includes the Python version, because bytecode runs only in the version that compiled it.
+    Workers of the previous release look for the plan's version here.
     """
     return f"Python {python_version()} and plans of version {VERSION}"
 
@@ -175,23 +175,9 @@ def python_version() -> str:
     return f"{major}.{minor}"
 
 
-def check_header(found: object) -> None:
-    """Raises `UserError` if this interpreter cannot run the plan with this header."""
-    match = re.fullmatch(r"Python (?P<python>\S+) and plans of version (?P<plan>\d+)", str(found))
-    version = int(match["plan"]) if match else 0
-    if not match or version < VERSION:
-        raise UserError(
-            "the job comes from a package that is older than this worker; "
-            "install the package of the cluster's release, and run the script again"
-        )
-
-    if version > VERSION:
-        raise UserError(
-            "the job comes from a package that is newer than this worker; "
-            "upgrade the cluster, or install the package of its release"
-        )
-
-    job_python = match["python"]
+def check_header(found: str) -> None:
+    """Raises `UserError` if another version of Python has pickled the plan with this header."""
+    _, job_python, *_ = found.split()
     worker_python = python_version()
     if job_python != worker_python:
         raise UserError(

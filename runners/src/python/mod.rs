@@ -64,6 +64,12 @@ pub(crate) fn entry_with(policy: Option<Policy>, trial: Option<Arc<Trial>>) -> E
             flags.checkpoint = None;
         }
 
+        if let Some(plan) = &flags.plan
+            && !matches!(files, Files::Elsewhere)
+        {
+            plan.check_version()?;
+        }
+
         flags.settle(files)?;
         flags.sandbox = flags.sandbox.under(files, policy.as_ref())?;
         let pass = flags.passes.pass.take();

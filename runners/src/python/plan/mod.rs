@@ -7,6 +7,7 @@ mod native;
 mod route;
 mod sort;
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
@@ -26,9 +27,15 @@ pub(crate) use sort::Descends;
 /// Maximum actors of a function on one machine, as in `_dataset/options.py`.
 const MAX_ACTORS: usize = 256;
 
+/// The version of the plans that this build runs, as in `_worker/plan.py`.
+const VERSION: u32 = 14;
+
 /// The value of `--plan`.
 #[derive(Clone, Debug, Deserialize)]
 pub(crate) struct Plan {
+    /// 0 in the plans of releases that did not record it here.
+    #[serde(default)]
+    version: u32,
     pub(crate) graph: Graph,
     /// How each of the graph's inputs is read.
     reads: Vec<Read>,
@@ -60,8 +67,7 @@ pub(crate) struct Plan {
     /// Whether the job belongs to `write_to`, whose caller commits the sink.
     #[serde(default)]
     pub(crate) feeds_sink: bool,
-    /// Whether the job's counters hold the result of `count`, for the pages of a cluster. The packages of earlier
-    /// releases would take that counter for one of the user's.
+    /// Whether the job's counters hold the result of `count`, for the pages of a cluster.
     #[serde(default)]
     pub(crate) reports_count: bool,
     /// The argument of `take`: tasks may stop after this many records.
@@ -154,6 +160,18 @@ impl std::str::FromStr for Plan {
 }
 
 impl Plan {
+    /// Refuses the plan of another release. Only those who run a plan check this: during an upgrade, masters still
+    /// inspect the plans that workers of the previous release run.
+    pub(crate) fn check_version(&self) -> Result<(), &'static str> {
+        match self.version.cmp(&VERSION) {
+            Ordering::Equal => Ok(()),
+            Ordering::Less => Err("the job comes from the Python package of an earlier release; \
+                 install the package of the cluster's release, and run the script again"),
+            Ordering::Greater => Err("the job comes from the Python package of a later release; \
+                 upgrade the cluster, or install the package of its release"),
+        }
+    }
+
     /// How a pass reads its input. `None` unless that is one of the job's own inputs.
     pub(crate) fn read(&self, pass: &Pass) -> Option<&Read> {
         self.reads.get(self.input(pass)?)

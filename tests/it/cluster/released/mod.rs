@@ -142,6 +142,10 @@ fn started(sample: &Sample, folder: &Folder) -> (Node, String) {
     token_is_accepted(folder, &at);
     assert_eq!(login(folder, "admin", PASSWORD, &at).code, Some(0));
 
+    // A master raises an outdated level before it leads.
+    let level = json(folder, &format!("cluster status {at}"))["feature_level"].as_u64().unwrap();
+    assert!(level >= gristmill_cluster::control::limits::PREVIOUS_LEVEL.into(), "{level}");
+
     let mut then: Value = serde_json::from_str(&folder.read("jobs.json")).unwrap();
     // Notices are not stored. They depend on the workers that have registered by now.
     for job in then.as_array_mut().unwrap() {
@@ -214,64 +218,40 @@ fn a_node_of_format_4_starts_with_its_unfinished_job() {
     }
 }
 
-/// Puts Python 3.11 with cloudpickle first in the command's `PATH`. The sample does not include them.
+/// The unfinished job of the sample is a Dataset that waits for a worker of the pool `big`.
 #[cfg(feature = "scripts")]
-fn with_python_3_11(mut command: Command) -> Command {
-    let path =
-        format!("{}:{}", crate::tools::folder().join("python3.11/bin").display(), std::env::var("PATH").unwrap());
-    command.env("PATH", path);
-    command
-}
-
-/// Runs the sample's unfinished job to its end, with a worker of the pool `big` that has these flags too.
-#[cfg(feature = "scripts")]
-fn finish_waiting_job(sample: &Sample, worker_flags: &str) -> Folder {
+fn check_old_plan_is_refused(sample: &Sample, worker_flags: &str) {
     let _turn = gristmill_engine::sync::lock(&TURN);
     let mut folder = unpacked(sample);
-    // The job cannot continue until its old worker's lease expires, so use a short lease.
+    // The job restarts on the new build after one lease.
     folder.times = crate::program::BRIEF;
-    let start = |name: &str, arguments: &str| {
-        let command = with_python_3_11(folder.gristmill(&format!("{arguments} --data {name} --store store")));
-        crate::process::Process::of(command, folder.path().join(format!("{name}.log")))
-    };
-
-    let address = sample.address;
-    let mut node = start("node", &format!("serve --listen {address} {}", flags(sample)));
-    node.ready();
-    let at = format!("--at {address}");
+    let _node = Node::start_at(&folder, sample.address, "", "serve", "node", &flags(sample));
+    let at = format!("--at {}", sample.address);
     assert_eq!(login(&folder, "admin", PASSWORD, &at).code, Some(0));
-    let flags = "--node-secret node/node-secret --listen 127.0.0.1:0 --processes isolated --capability pool:big";
-    let _worker = start("big", &format!("worker --masters {address} {flags} {worker_flags}"));
 
-    // Unpacking the sample changed the version of the job's input, so the job fails and must be retried.
-    let job = folder.read("waited.job");
-    let failed = answered(|| folder.run(&format!("job watch {} {at}", job.trim())));
-    assert!(failed.err.contains("has changed"), "{failed:?}");
-    let retry = out(&folder, &format!("job retry {} {at}", job.trim()));
-    out(&folder, &format!("job watch {} {at}", retry.trim()));
-    folder
+    let flags = "--node-secret node/node-secret --processes isolated --capability pool:big";
+    let _worker =
+        Node::start(&folder, "worker", "big", &format!("--masters {} {flags} {worker_flags}", sample.address));
+
+    let job = folder.read("waited.job").trim().to_string();
+    let watched = answered(|| folder.run(&format!("job watch {job} {at}")));
+    assert!(watched.code == Some(1) && watched.err.contains("run the script again"), "{watched:?}");
+
+    let jobs = json(&folder, &format!("jobs {at}"));
+    let listed = jobs.as_array().unwrap().iter().find(|listed| listed["id"] == job.as_str()).unwrap();
+    assert_eq!(listed["state"], "failed");
 }
 
 #[cfg(feature = "scripts")]
 #[test]
-#[ignore = "needs Python 3.11, which .ci/tools installs"]
-fn the_stored_functions_of_a_dataset_of_format_4_run() {
-    let folder = finish_waiting_job(&FORMAT_4, "");
-    assert_eq!(folder.out("cat store/out/waited"), "2026-03-01\t3\n2026-03-02\t7\n");
+fn an_unfinished_dataset_of_format_4_fails_and_says_to_run_its_script_again() {
+    check_old_plan_is_refused(&FORMAT_4, "");
 }
 
 #[cfg(all(feature = "parquet", feature = "scripts"))]
 #[test]
-#[ignore = "needs Python 3.11, which .ci/tools installs"]
-fn a_stored_join_of_format_5_runs_in_its_pool_with_its_secret() {
-    let folder = finish_waiting_job(&FORMAT_5, "--secret SHOP_KEY,file=shop-key");
-    let rows = folder.out("run sort store/ann/waited -q");
-    let expected = [
-        r#"{"item":"oats","total":3,"day":"2026-03-01"}"#,
-        r#"{"item":"rye","total":4,"day":"2026-03-01"}"#,
-        r#"{"item":"wheat","total":20,"day":"2026-03-02"}"#,
-    ];
-    assert_eq!(Vec::from_iter(rows.lines()), expected);
+fn an_unfinished_dataset_of_format_5_fails_and_says_to_run_its_script_again() {
+    check_old_plan_is_refused(&FORMAT_5, "--secret SHOP_KEY,file=shop-key");
 }
 
 /// Runs a script of a sample with today's package. It must succeed.
