@@ -67,9 +67,6 @@ pub trait Journal: Send + Sync {
 
 /// The folder of a cluster's store that holds a job's checkpoint. Names are relative to it. All methods block.
 pub trait CheckpointStore: Send + Sync {
-    /// The folder in which the task's [`Journal`] is stored, with a slash at its end.
-    fn journal_folder(&self) -> &str;
-
     /// The sorted names of the objects that begin with `prefix`.
     ///
     /// # Errors

@@ -90,8 +90,8 @@ const PYTHON_MODULES: [(&str, &str); 10] = [
     ("input", "columns rows views router text probe csv json small_groups dataset groups join description feeder"),
     ("install", "warm wheels withheld environment bytecode installation pack compiled"),
     ("interpreter", "package attached opened reports flags pool kept file"),
-    ("saved", "log shelf pack tidy search ledger library loans tests"),
-    ("calls", "released journal replies closing helpers piece actors at_actors"),
+    ("saved", "log shelf pack tidy import search ledger library loans tests"),
+    ("calls", "journal replies closing helpers piece actors at_actors"),
     ("task", "delivery limit precautions helper"),
 ];
 

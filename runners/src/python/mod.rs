@@ -212,9 +212,6 @@ pub fn fuzz(bytes: &[u8]) {
     let _ = packed.push(bytes).map(|()| packed.take(true));
     let _ = input::router::Router::new(Takes::Views, Default::default()).write_view(bytes, &mut Vec::new());
     let _ = (frame::first(bytes), frame::Address::split(bytes));
-    for (_, offset, len) in calls::released::index(bytes).unwrap_or_default() {
-        assert!(offset + u64::from(len) <= bytes.len() as u64);
-    }
     codec::cells::fuzz(bytes);
     codec::parser::fuzz(bytes);
     let _ = Unmapped::new(0, 3).exchange(bytes, &mut Vec::new());

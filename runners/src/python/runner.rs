@@ -303,8 +303,7 @@ impl Runner for Functions {
     fn divides_streams(&self) -> bool {
         // Limits, streaming and sampling identify a task by its number. All slices of a compressed file have the same
         // number, so such jobs must not slice files.
-        let saves_by_number = self.plan().is_some_and(|(plan, _)| plan.saves_by_number);
-        let needs_unique_numbers = self.is_partial(Stage::Map) || self.samples() || saves_by_number;
+        let needs_unique_numbers = self.is_partial(Stage::Map) || self.samples();
         !needs_unique_numbers && !self.reads_no_rows()
     }
 

@@ -13,7 +13,6 @@ use gristmill_engine::job::CheckpointStore;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_raft::runtime::AsyncRuntime as _;
 
-use super::journal;
 use super::waiter::Waiter;
 use crate::node::env::Env;
 use crate::store::{self, Kind, Name, Store as _};
@@ -22,7 +21,6 @@ struct StoredCheckpoint<E> {
     waiter: Waiter<E>,
     /// The folder that the user has named, with a slash at its end.
     root: String,
-    journal_folder: String,
     requests: UnboundedSender<BoxFuture<'static, ()>>,
 }
 
@@ -39,11 +37,10 @@ pub(super) fn of_task<E: Env>(
         return None;
     }
 
-    let (root, subfolder) = of_pass.trim_end_matches('/').rsplit_once('/')?;
-    let journal_folder = journal::folder_of(subfolder, assignment.task.as_ref()?);
+    let (root, _) = of_pass.trim_end_matches('/').rsplit_once('/')?;
     let (requests, received) = unbounded();
     drop(E::Rt::spawn(received.for_each_concurrent(None, std::convert::identity)));
-    Some(Arc::new(StoredCheckpoint { waiter: waiter.clone(), root: format!("{root}/"), journal_folder, requests }))
+    Some(Arc::new(StoredCheckpoint { waiter: waiter.clone(), root: format!("{root}/"), requests }))
 }
 
 impl<E: Env> StoredCheckpoint<E> {
@@ -73,10 +70,6 @@ impl<E: Env> StoredCheckpoint<E> {
 }
 
 impl<E: Env> CheckpointStore for StoredCheckpoint<E> {
-    fn journal_folder(&self) -> &str {
-        &self.journal_folder
-    }
-
     fn list(&self, prefix: &str) -> io::Result<Vec<String>> {
         let listed = self.call(prefix, |env, prefix| async move { store::list_all(env.store(), &prefix).await })?;
         let names = listed.iter().filter_map(|(name, _)| name.as_str().strip_prefix(&self.root));

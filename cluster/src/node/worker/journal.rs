@@ -29,7 +29,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 const MAX_WAITING: usize = 256 << 20;
 
 /// The folder of a task's journal, below the checkpoint of its pass.
-pub(super) fn folder_of(checkpoint: &str, task: &wire::Task) -> String {
+fn folder_of(checkpoint: &str, task: &wire::Task) -> String {
     let task_name = history::task_name(task.stage(), task.partition).replace(' ', "-");
     format!("{}/{task_name}/", checkpoint.trim_end_matches('/'))
 }

@@ -1,25 +1,21 @@
-//! Connects an attempt to the saved calls of its job's checkpoint, and to those that earlier releases have left for its
-//! task.
+//! Connects an attempt to the saved calls of its job's checkpoint.
 
-use std::fs::File;
-use std::io::{self, Seek as _};
+use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use gristmill_engine::job::Observer;
 use gristmill_engine::runner::{Attempt, Counters};
 use gristmill_engine::stats::counters;
 use gristmill_engine::steps::Pass;
-use gristmill_engine::sync::lock;
 
-use super::released::Released;
 use crate::python::frame::{Frame, Up};
 use crate::python::interpreter::file;
-use crate::python::plan::{Plan, function_name};
-use crate::python::saved::library::{self, Library};
+use crate::python::plan::{Plan, Saving, function_name};
+use crate::python::saved::library::Library;
 use crate::python::saved::loans::{Borrower, Loans};
 use crate::python::saved::log::short_digest;
-use crate::python::saved::shelf::{Shelf, unless_missing};
+use crate::python::saved::shelf::Shelf;
 
 /// How the counters of a function's calls begin, as in `_calls/tables.py`. The function's name follows a colon.
 const MADE: &str = "gristmill calls made";
@@ -42,9 +38,6 @@ const RECORD_ERRORS: [&str; 12] = [
     "ZeroDivisionError",
 ];
 
-/// Opens the journal of an earlier release, if there is one.
-type OpenReleased = Box<dyn Fn() -> io::Result<Option<File>> + Send + Sync>;
-
 /// An attempt of a Dataset.
 pub(crate) struct Task<'t> {
     pub(crate) file: &'t file::File,
@@ -57,13 +50,9 @@ pub(crate) struct Task<'t> {
     pub(crate) saves_output: bool,
 }
 
-/// The shelf of a local job. The plan of an earlier release names none, and gets one beside its journals.
 fn local_shelf(file: &file::File) -> Option<Shelf> {
-    let checkpoint = file.flags.checkpoint.as_ref()?;
-    let plan = file.flags.plan.as_ref()?;
-    let planned = plan.saving.as_ref().and_then(|saving| saving.folder.clone());
-    let folder = planned.or_else(|| plan.calls.clone()).unwrap_or_else(|| checkpoint.join("_calls"));
-    Some(Shelf::Folder(folder))
+    let saving = file.flags.plan.as_ref()?.saving.as_ref()?;
+    saving.folder.clone().map(Shelf::Folder)
 }
 
 /// Whether the next run tries a record again that was skipped for this reason.
@@ -94,11 +83,7 @@ impl Task<'_> {
     /// Includes the start offset, because all slices of a compressed file have the same task number.
     fn name(&self) -> String {
         let start = self.attempt.split.map_or(0, |split| split.start);
-        format!("{}-{start}", self.name_without_start())
-    }
-
-    fn name_without_start(&self) -> String {
-        format!("{}/{}", function_name(Some(self.pass), self.attempt.stage), self.attempt.task)
+        format!("{}/{}-{start}", function_name(Some(self.pass), self.attempt.stage), self.attempt.task)
     }
 
     /// The file that lists the calls behind the task's saved output.
@@ -113,63 +98,33 @@ impl Task<'_> {
         Some(Shelf::Store(store, loaded.place.files.path().into()))
     }
 
-    fn run(&self) -> u64 {
-        match &self.plan.saving {
-            Some(saving) => saving.run,
-            None if self.file.is_here => library::new_run(),
-            // All workers need the same number. A low one makes these calls count as old.
-            None => short_digest(self.attempt.job.as_bytes()) >> 16,
-        }
-    }
-
-    fn loans(&self, shelf: Shelf) -> Loans {
-        let library = self.file.library.get_or_init(|| Arc::new(Library::new(&shelf, self.run())));
+    /// Returns `None` if the job saves no calls.
+    fn loans(&self) -> Option<Loans> {
+        let Saving { run, imports, .. } = self.plan.saving.as_ref()?;
+        let shelf = self.shelf()?;
+        let library = self.file.library.get_or_init(|| Arc::new(Library::new(&shelf, *run, imports.clone())));
         let borrower = Borrower {
             task: short_digest(self.name().as_bytes()),
+            number: self.attempt.task,
             attempt: self.attempt.id,
             journal: self.attempt.observer.journal(),
             claims_at_once: self.claims_at_once,
             list: if self.saves_output { self.list() } else { None },
         };
-        Loans::new(library.clone(), shelf, borrower)
+        Some(Loans::new(library.clone(), shelf, borrower))
     }
 
-    fn open_released(&self, shelf: &Shelf) -> Option<OpenReleased> {
-        let folder = self.plan.saving.as_ref().and_then(|saving| saving.released.clone());
-        if let Shelf::Store(store, temporary) = shelf.clone()
-            && let Some(folder) = folder
-        {
-            return Some(Box::new(move || {
-                let mut file = tempfile::tempfile_in(&temporary)?;
-                for name in store.list(&format!("{folder}/{}", store.journal_folder()))? {
-                    store.read(&name, &mut file)?;
-                }
-                file.rewind()?;
-                Ok(Some(file))
-            }));
-        }
-
-        let path = match (self.attempt.observer.journal(), &self.plan.calls) {
-            (Some(journal), _) => journal.earlier().into(),
-            (None, Some(folder)) => folder.join(self.name()),
-            (None, None) => self.file.flags.checkpoint.as_ref()?.join("_calls").join(self.name_without_start()),
-        };
-        Some(Box::new(move || unless_missing(File::open(&path))))
-    }
-
-    /// Returns `None` if the job has no checkpoint.
+    /// Returns `None` if the job saves no calls.
     pub(crate) fn entries(&self) -> Option<Entries> {
-        let shelf = self.shelf()?;
-        let open_released = self.open_released(&shelf)?;
-        Some(Entries { loans: self.loans(shelf), open_released, released: Mutex::default() })
+        self.loans().map(|loans| Entries { loans })
     }
 
     /// Takes the calls behind the task's saved output, and counts them as reused. Returns `false` if the task has to run
     /// instead.
     pub(crate) fn take_calls_of_output(&self, counters: &mut Counters) -> bool {
         // After an error the task runs, and reports the error if it meets it again.
-        if let Some((shelf, list)) = self.shelf().zip(self.list())
-            && !self.loans(shelf).take_listed(&list).unwrap_or(false)
+        if let Some((loans, list)) = self.loans().zip(self.list())
+            && !loans.take_listed(&list).unwrap_or(false)
         {
             return false;
         }
@@ -189,8 +144,6 @@ impl Task<'_> {
 /// The saved calls of one attempt. The attempt's actors add to them too.
 pub(crate) struct Entries {
     loans: Loans,
-    open_released: OpenReleased,
-    released: Mutex<Option<Released>>,
 }
 
 fn write_failed(e: io::Error) -> String {
@@ -198,22 +151,13 @@ fn write_failed(e: io::Error) -> String {
 }
 
 impl Entries {
-    /// Answers a `Load`, `Tables` or `Take` frame.
+    /// Answers a `Tables` or `Take` frame.
     pub(super) fn answer(&self, frame: &Frame<'_>) -> Result<Vec<u8>, String> {
         let answer = match frame.kind {
             Up::Tables => self.loans.tables(frame.payload),
-            Up::Take => self.loans.take(frame.payload),
-            _ => self.answer_from_released(frame.payload),
+            _ => self.loans.take(frame.payload),
         };
         answer.map_err(|e| format!("cannot read the checkpoint: {e}"))
-    }
-
-    fn answer_from_released(&self, query: &[u8]) -> io::Result<Vec<u8>> {
-        let mut released = lock(&self.released);
-        if released.is_none() {
-            *released = (self.open_released)()?.map(Released::new).transpose()?;
-        }
-        released.as_ref().map_or(Ok(Vec::new()), |released| released.answer(query))
     }
 
     pub(super) fn keep(&self) -> Result<bool, String> {

@@ -2,7 +2,7 @@
 //!
 //! A task offers pieces of its records, and asks for their outcomes. [`Calls`] passes the pieces to idle `helpers`, or
 //! to `actors`, which each run a single function. The interpreter that makes a call also saves its outcome in the
-//! task's `journal`, which also finds the calls of `released` checkpoints.
+//! task's `journal`.
 
 pub(crate) mod actors;
 mod at_actors;
@@ -10,7 +10,6 @@ mod closing;
 mod helpers;
 pub(crate) mod journal;
 mod piece;
-pub(crate) mod released;
 mod replies;
 
 use std::collections::VecDeque;
@@ -63,7 +62,7 @@ impl<'c> Calls<'c> {
                 let min_waiting = min_waiting.first_chunk().ok_or(INVALID)?;
                 self.question = Some((address, u32::from_le_bytes(*min_waiting)));
             }
-            Up::Load | Up::Tables | Up::Take => {
+            Up::Tables | Up::Take => {
                 let loaded = match &self.entries {
                     Some(entries) => entries.answer(frame)?,
                     None => Vec::new(),

@@ -8,7 +8,7 @@ mod route;
 mod sort;
 
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use gristmill_engine::app::Format;
@@ -54,13 +54,8 @@ pub(crate) struct Plan {
     /// If set, an unreadable record fails the job. Only records on which a function fails may be skipped.
     #[serde(default)]
     pub(crate) is_strict: bool,
-    /// Set if the job has a checkpoint, unless an earlier release has planned it.
+    /// Set if the job has a checkpoint.
     pub(crate) saving: Option<Saving>,
-    /// With a local checkpoint, the folder of the journals of earlier releases; `None` if `saves_by_number` is set.
-    pub(crate) calls: Option<PathBuf>,
-    /// Whether a task's journal is named by the task number alone, without its input offset, as in checkpoint format 4.
-    #[serde(default, rename = "has_journal")]
-    pub(crate) saves_by_number: bool,
     /// Whether the result depends on how the input is split into tasks.
     #[serde(default)]
     pub(crate) shows_tasks: bool,
@@ -105,10 +100,19 @@ pub(crate) struct Saving {
     pub(crate) run: u64,
     /// The folder of a local job's saved calls. On a cluster, that is the job's checkpoint.
     pub(crate) folder: Option<PathBuf>,
-    /// On a cluster: the subfolder with the journals of earlier releases, if the tasks' own journals are not these.
-    pub(crate) released: Option<String>,
+    /// Set if the checkpoint has journals of format 4 or 5.
+    pub(crate) imports: Option<Import>,
     /// Whether failed calls are made again, even if their task was saved.
     pub(crate) retries_failed: bool,
+}
+
+/// The journals that a job imports, as `_importer/keys.py` has found them.
+#[derive(Clone, Debug, Deserialize)]
+pub(crate) struct Import {
+    /// Local paths, or on a cluster subfolders of the job's checkpoint.
+    pub(crate) folders: Vec<String>,
+    /// The digests by which journals know the job's functions, in hexadecimal.
+    pub(crate) functions: BTreeSet<String>,
 }
 
 /// Settings for the actors of one function.

@@ -6,28 +6,23 @@ use std::fs::{self, File};
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use gristmill_engine::job::CheckpointStore;
 use gristmill_engine::sync::lock;
 use serde::Serialize;
 
+use super::import;
 use super::ledger::{self, Ledger};
 use super::pack::Pack;
 use super::search::Stock;
 use super::shelf::{self, MAX_LISTINGS, Shelf, TableName, unless_missing};
 use super::tidy::{self, Rest, Sorter};
+use crate::python::plan::Import;
 
 /// The number of a run is the time of its start in milliseconds, followed by this many random bits.
 const RANDOM_BITS: u32 = 20;
 /// How long the ledger of a job stays in the store.
 const LEDGER_MS: u64 = 30 * 24 * 3600 * 1000;
-
-/// The number of a job whose plan has none.
-pub(crate) fn new_run() -> u64 {
-    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
-    (now_ms << RANDOM_BITS) | (tidy::unique() >> (64 - RANDOM_BITS))
-}
 
 /// What users can learn about a table. `_client/saved_calls.py` reads it.
 #[derive(Default, Serialize)]
@@ -44,7 +39,7 @@ struct State {
     /// The lock on a local job's folder.
     lock: Option<File>,
     has_read_logs: bool,
-    /// The calls from the logs of other jobs, if another worker puts them on the shelf.
+    /// The calls from the logs of other jobs, if another worker puts them on the shelf, and the imported calls.
     unpublished: Vec<(TableName, Arc<Pack>)>,
     names: Option<BTreeSet<TableName>>,
     tables: BTreeMap<u64, Vec<Arc<Stock>>>,
@@ -55,6 +50,7 @@ pub(crate) struct Library {
     pub(super) run: u64,
     /// The folder of temporary files, and of the job's logs on this machine.
     folder: PathBuf,
+    import: Option<Import>,
     state: Mutex<State>,
     pub(super) ledger: Mutex<Ledger>,
     /// The number of calls that tasks have taken from each table since one last asked for that number.
@@ -62,12 +58,13 @@ pub(crate) struct Library {
 }
 
 impl Library {
-    pub(crate) fn new(shelf: &Shelf, run: u64) -> Self {
+    pub(crate) fn new(shelf: &Shelf, run: u64, import: Option<Import>) -> Self {
         let folder = match shelf {
             Shelf::Folder(root) => root.join(format!("logs/{run:016x}")),
             Shelf::Store(_, temporary) => temporary.clone(),
         };
-        Self { run, folder, state: Mutex::default(), ledger: Mutex::new(Ledger::new(run)), reused: Mutex::default() }
+        let ledger = Mutex::new(Ledger::new(run));
+        Self { run, folder, import, state: Mutex::default(), ledger, reused: Mutex::default() }
     }
 
     /// The path of a task's log on this machine.
@@ -90,6 +87,9 @@ impl Library {
         let mut state = lock(&self.state);
         if !state.has_read_logs {
             state.unpublished = self.read_other_logs(shelf)?;
+            if let Some(import) = &self.import {
+                state.unpublished.extend(import::read(shelf, import, &self.folder)?.into_iter().map(named));
+            }
             state.has_read_logs = true;
         }
         Ok(state)
@@ -121,7 +121,6 @@ impl Library {
         if let Shelf::Store(store, _) = shelf
             && (drafts.is_empty() || !self.becomes_tidier(store.as_ref())?)
         {
-            let named = |pack: Pack| (TableName::of(&pack.table), Arc::new(pack));
             return Ok(drafts.into_iter().map(|draft| named(draft.pack)).collect());
         }
 
@@ -239,6 +238,10 @@ impl Drop for Library {
             let _ = fs::remove_dir_all(&self.folder);
         }
     }
+}
+
+fn named(pack: Pack) -> (TableName, Arc<Pack>) {
+    (TableName::of(&pack.table), Arc::new(pack))
 }
 
 /// Opens the packs of a table. Starts again if one vanishes, because its calls are then in a new pack.

@@ -15,12 +15,12 @@ use serde::Deserialize;
 use serde_json::json;
 use tempfile::NamedTempFile;
 
-use super::ledger;
 use super::library::Library;
 use super::log::{self, Batch, Key, LocalLog, long_digest, short_digest, split_counted};
 use super::search::{Search, Stock};
 use super::shelf::{Shelf, TableName, temporary_in, unless_missing};
 use super::tidy::Sorter;
+use super::{import, ledger};
 
 /// The answer to `Take` ends with the value that crosses this many bytes.
 const ANSWER_BYTES: usize = 16 << 20;
@@ -46,6 +46,8 @@ enum Request {
 pub(crate) struct Borrower {
     /// The digest of the task's name.
     pub(crate) task: u64,
+    /// Its number among the tasks of its stage.
+    pub(crate) number: u32,
     pub(crate) attempt: u32,
     /// The task's log on a cluster.
     pub(crate) journal: Option<Arc<dyn Journal>>,
@@ -224,9 +226,11 @@ impl Loans {
 
     fn search<'s>(&self, state: &'s mut State, table: u64) -> io::Result<&'s mut Search> {
         let stocks = if state.searches.contains_key(&table) { Vec::new() } else { self.stocks(state, table)? };
+        let is_imported = stocks.first().is_some_and(|stock| import::is_imported(&stock.pack.table));
+        let task = if is_imported { self.borrower.number.into() } else { self.borrower.task };
         Ok(match state.searches.entry(table) {
             btree_map::Entry::Occupied(entry) => entry.into_mut(),
-            btree_map::Entry::Vacant(entry) => entry.insert(Search::new(self.borrower.task, stocks.into_iter())),
+            btree_map::Entry::Vacant(entry) => entry.insert(Search::new(task, stocks.into_iter())),
         })
     }
 

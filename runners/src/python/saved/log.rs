@@ -1,7 +1,7 @@
 //! Logs: the files to which attempts append their calls. A log is what the engine knows as a task's [`Journal`].
 //!
 //! An entry consists of the content's length (32 bits), the content's digest, and the content itself. Reading stops at
-//! the first damaged entry, so writes need no fsync. The content is a [`Batch`], unless an earlier release wrote it.
+//! the first damaged entry, so writes need no fsync. The content is a [`Batch`], except in the journals of formats 4 and 5.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Write as _};
@@ -13,8 +13,8 @@ use gristmill_engine::mem::digest::Digest;
 use gristmill_engine::sync::lock;
 
 /// Bytes of an entry before its content.
-pub(crate) const HEAD_LEN: usize = 4 + 16;
-/// The first bytes of a batch. Earlier releases wrote the digest of a function there.
+const HEAD_LEN: usize = 4 + 16;
+/// The first bytes of a batch. Formats 4 and 5 have the digest of a function there.
 const MAGIC: &[u8; 8] = b"\0calls\0\x01";
 
 /// Identifies a saved call. Packs are sorted by it.
@@ -53,7 +53,7 @@ impl<'b> Batch<'b> {
         content.extend_from_slice(value);
     }
 
-    /// Returns `None` if an earlier release wrote the entry.
+    /// Returns `None` for an entry of format 4 or 5.
     pub(super) fn parse(content: &'b [u8]) -> Option<Self> {
         let rest = content.strip_prefix(MAGIC)?;
         let (run, rest) = rest.split_first_chunk()?;
@@ -74,10 +74,6 @@ impl<'b> Batch<'b> {
     }
 }
 
-pub(crate) fn is_batch(content: &[u8]) -> bool {
-    content.starts_with(MAGIC)
-}
-
 /// Splits off bytes that follow their length (32 bits).
 pub(super) fn split_counted(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (len, rest) = bytes.split_first_chunk()?;
@@ -93,14 +89,14 @@ pub(super) fn long_digest(bytes: &[u8]) -> u128 {
     u128::from_be_bytes(Digest::of(bytes).0)
 }
 
-pub(crate) fn entry(content: &[u8]) -> Vec<u8> {
+pub(super) fn entry(content: &[u8]) -> Vec<u8> {
     let len = (content.len() as u32).to_le_bytes();
     let Digest(digest) = Digest::of(content);
     [&len[..], &digest, content].concat()
 }
 
 /// Reads the next entry into `content`. Returns `false` at the end of the log, and at a damaged entry.
-pub(crate) fn read_entry(log: &mut impl Read, content: &mut Vec<u8>) -> io::Result<bool> {
+pub(super) fn read_entry(log: &mut impl Read, content: &mut Vec<u8>) -> io::Result<bool> {
     content.clear();
     log.take(HEAD_LEN as u64).read_to_end(content)?;
     let Some((len, digest)) = content.split_first_chunk() else { return Ok(false) };

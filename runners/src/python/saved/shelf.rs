@@ -7,7 +7,7 @@
 //! | `STEP-WORK-SOURCE/TASK/ATTEMPT` | part of a log on a cluster, which the worker has named |
 //! | `runs/RUN/…` | what the workers of a job have agreed on |
 //!
-//! Other folders hold the journals of earlier releases.
+//! Other folders hold the journals that `import` reads.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Seek as _, Write as _};

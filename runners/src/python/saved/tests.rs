@@ -13,8 +13,9 @@ use proptest::test_runner::RngSeed;
 
 use super::library::Library;
 use super::loans::{Borrower, Loans};
-use super::log::{LocalLog, short_digest};
+use super::log::{self, LocalLog, short_digest};
 use super::shelf::Shelf;
+use crate::python::plan::Import;
 
 const TABLE: &[u8] = br#"{"function": "f", "name": "f"}"#;
 
@@ -40,7 +41,7 @@ fn value_of(serial: u64) -> Vec<u8> {
 }
 
 fn borrower(task: u64) -> Borrower {
-    Borrower { task, attempt: 0, journal: None, claims_at_once: false, list: None }
+    Borrower { task, number: task as u32, attempt: 0, journal: None, claims_at_once: false, list: None }
 }
 
 struct LocalJob {
@@ -51,7 +52,7 @@ struct LocalJob {
 impl LocalJob {
     fn new(folder: &Path, run: u64) -> Self {
         let shelf = Shelf::Folder(folder.into());
-        Self { library: Arc::new(Library::new(&shelf, run)), shelf }
+        Self { library: Arc::new(Library::new(&shelf, run, None)), shelf }
     }
 
     fn task(&self, task: u64) -> Loans {
@@ -211,10 +212,6 @@ fn a_hundred_jobs_leave_few_packs_and_no_logs() {
 struct MemoryStore(Mutex<BTreeMap<String, Vec<u8>>>);
 
 impl CheckpointStore for MemoryStore {
-    fn journal_folder(&self) -> &str {
-        "0-map-0/map-0/"
-    }
-
     fn list(&self, prefix: &str) -> io::Result<Vec<String>> {
         Ok(lock(&self.0).keys().filter(|name| name.starts_with(prefix)).cloned().collect())
     }
@@ -251,7 +248,7 @@ fn a_task_that_restarts_on_its_worker_finds_the_calls_that_its_fetched_journal_l
 
     let folder = tempfile::tempdir().unwrap();
     let shelf = Shelf::Store(Arc::new(MemoryStore::default()), folder.path().into());
-    let library = Arc::new(Library::new(&shelf, 1));
+    let library = Arc::new(Library::new(&shelf, 1, None));
     let attempt = || {
         let borrower = Borrower { journal: Some(Arc::new(Unfetched)), ..borrower(0) };
         Loans::new(library.clone(), shelf.clone(), borrower)
@@ -273,7 +270,7 @@ fn two_workers_never_keep_the_same_call() {
     let on_a_new_worker = |run, task, claims_at_once| {
         let journal: Arc<dyn Journal> = log.clone();
         let borrower = Borrower { journal: Some(journal), claims_at_once, ..borrower(task) };
-        Loans::new(Arc::new(Library::new(&shelf, run)), shelf.clone(), borrower)
+        Loans::new(Arc::new(Library::new(&shelf, run, None)), shelf.clone(), borrower)
     };
 
     let first = on_a_new_worker(1, 0, false);
@@ -295,4 +292,33 @@ fn two_workers_never_keep_the_same_call() {
     assert_eq!(take(&on_a_new_worker(2, 1, false), 7), Some(value_of(0)), "a task that runs again keeps its claims");
     assert_eq!(store.list("0-").unwrap().len(), 0);
     assert_eq!(store.list("2026").unwrap().len(), 1);
+}
+
+#[test]
+fn each_worker_imports_the_calls_of_its_own_task_first() {
+    let store = Arc::new(MemoryStore::default());
+    let entry = |function: u8, value: &[u8]| log::entry(&[&[function; 8][..], &[7; 16], value].concat());
+    let torn = &entry(1, b"torn")[..30];
+    store.create("old/0-map-0/map-0/1", [&entry(1, b"first")[..], &entry(2, b"other"), torn].concat()).unwrap();
+    store.create("old/0-map-0/map-1/1", entry(1, b"second")).unwrap();
+
+    let folder = tempfile::tempdir().unwrap();
+    let shelf = Shelf::Store(store.clone(), folder.path().into());
+    let import = Import { folders: vec!["old".into()], functions: ["01".repeat(8)].into() };
+    let on_a_new_worker = |task| {
+        let library = Library::new(&shelf, 1, Some(import.clone()));
+        Loans::new(Arc::new(library), shelf.clone(), borrower(task))
+    };
+    let take_imported = |loans: &Loans| {
+        let names = Vec::from_iter(loans.library().names(&shelf).unwrap());
+        assert_eq!(names.len(), 1, "the job has only one of the functions");
+        loans.take(&[&names[0].table.to_le_bytes()[..], &list_of(&[7; 16])].concat()).unwrap().split_off(5)
+    };
+
+    let [first, second, third] = [0, 1, 2].map(on_a_new_worker);
+    assert_eq!(take_imported(&second), b"second");
+    assert_eq!(take_imported(&first), b"first");
+    assert!(first.keep().unwrap() && second.keep().unwrap());
+    assert_eq!(take_imported(&third), b".");
+    assert_eq!(store.list("old/").unwrap().len(), 2);
 }

@@ -69,7 +69,7 @@ impl<'s> Sorter<'s> {
         Ok(rest)
     }
 
-    fn add_batch(&mut self, mut batch: Batch<'_>) -> io::Result<()> {
+    pub(super) fn add_batch(&mut self, mut batch: Batch<'_>) -> io::Result<()> {
         let calls = self.calls.entry(batch.table.into()).or_default();
         while let Some((key, value)) = batch.next_call() {
             let start = self.values.len();
