@@ -25,6 +25,7 @@ from gristmill._plan import actions, shipping
 
 def plan(path):
     os.chdir(os.path.dirname(path))
+    os.makedirs("kept/_calls/" + "5" * 24, exist_ok=True)
     sys.path[0] = os.getcwd()
     sys.modules["__main__"] = main = types.ModuleType("__main__")
     main.__file__ = path
@@ -37,7 +38,8 @@ def saving_of(planner, *arguments):
     if not calls:
         return saving
     name, n = calls[-1]
-    print(json.dumps([saving.call_identities[name][n][0], saving.keys[name][n], saving.tasks["fingerprints"][name]]), flush=True)
+    (imported_key,), _ = saving.imports[name].get(n, ([None], False))
+    print(json.dumps([saving.call_identities[name][n][0], imported_key, saving.tasks["fingerprints"][name]]), flush=True)
     os._exit(0)
 
 usual, actions.saving_of = actions.saving_of, saving_of
@@ -61,7 +63,8 @@ Files = Dict[str, str]
 
 class Digests(NamedTuple):
     identity: str
-    released_key: str
+    # The key of format 5, unless its calls may be stale.
+    imported_key: str | None
     task: str
 
 
@@ -179,7 +182,7 @@ def test_an_edit_that_matters_leaves_nothing_saved_in_use(edit: str, planner: An
     before = digests(planner, MATTER[edit], is_edited=False)
     after = digests(planner, MATTER[edit], is_edited=True)
     assert before.identity != after.identity and before.task != after.task
-    assert before.released_key != after.released_key
+    assert after.imported_key is None or after.imported_key != before.imported_key
 
 
 @pytest.mark.each_version

@@ -20,7 +20,7 @@ import gristmill as gm
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from conftest import PLACES, choose, node, wait_until, command
+from conftest import PLACES, choose, command, node, wait_until
 from gristmill._calls.function import Function
 from gristmill._importer.keys import versioned_key
 
@@ -110,6 +110,7 @@ def test_the_key_of_a_function_with_a_version_never_changes() -> None:
 
 def write_journal(path: str, function: Function, file: str | None, calls: Iterable[tuple[Any, list[Any]]]) -> None:
     """Writes the results for each record as format 5 did."""
+    # It comes with `datasets`, which the other versions of Python lack.
     import xxhash
 
     fingerprint = versioned_key(function, {}, pickle.dumps)

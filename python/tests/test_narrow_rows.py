@@ -13,7 +13,6 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 from conftest import choose
-from gristmill._client import checkpoints
 from gristmill._plan import actions
 
 ROWS = [{"id": n, "tag": "ab"[n % 2], "size": n % 3, "more": [n]} for n in range(6)]
@@ -181,8 +180,7 @@ def test_a_version_keeps_calls_whatever_columns_an_edit_reads(kind: str, method:
 
 
 @pytest.mark.slow
-def test_calls_of_an_earlier_release_keep_their_whole_rows(reads: list[Any]) -> None:
-    data = source().with_column("paid", by_tag, version="1")
-    os.makedirs(f"kept/_calls/{checkpoints.digest('by_tag')}")
-    assert resumed(data) == resumed(data)
-    assert reads == [None, None]
+def test_an_old_checkpoint_changes_no_plan(reads: list[Any]) -> None:
+    os.makedirs(f"kept/_calls/{'5' * 24}")
+    resumed(source().with_column("paid", by_tag, version="1"))
+    assert reads == [["tag"]]

@@ -1,5 +1,6 @@
 //! Opens data that earlier releases stored. This folder has a sample for each format version: the folder of a node, its
 //! store, an output and a token. Samples are never changed, and stay for every later release.
+//! `python/tests/test_importer.py` checks that their saved calls are reused.
 
 use std::fs;
 use std::path::Path;
@@ -255,7 +256,7 @@ fn an_unfinished_dataset_of_format_5_fails_and_says_to_run_its_script_again() {
 }
 
 /// Runs a script of a sample with today's package. It must succeed.
-#[cfg(feature = "scripts")]
+#[cfg(all(feature = "parquet", feature = "scripts"))]
 fn run_script(folder: &Folder, arguments: &str) -> Ended {
     let mut script = folder.command(crate::tools::python("usual"));
     script.args(arguments.split(' ')).env("GRISTMILL_PROGRAM", crate::program::program());
@@ -267,26 +268,10 @@ fn run_script(folder: &Folder, arguments: &str) -> Ended {
 }
 
 /// What a script prints that reads the sample's store as the folder `files`.
-#[cfg(feature = "scripts")]
+#[cfg(all(feature = "parquet", feature = "scripts"))]
 fn printed_by(folder: &Folder, name: &str) -> String {
     fs::rename(folder.path().join("store"), folder.path().join("files")).unwrap();
     run_script(folder, name).out
-}
-
-/// A later release may repeat the calls, but must not fail on the checkpoint or misread it.
-#[cfg(feature = "scripts")]
-#[test]
-fn saved_calls_of_format_4_give_the_same_result() {
-    let folder = unpacked(&FORMAT_4);
-    assert_eq!(printed_by(&folder, "paid.py"), "[('rye', 6), ('oats', 3), ('wheat', 12), ('barley', 9)]\n");
-}
-
-#[cfg(feature = "scripts")]
-#[test]
-fn saved_calls_of_format_5_with_a_version_are_reused() {
-    let folder = unpacked(&FORMAT_5);
-    assert_eq!(printed_by(&folder, "paid.py"), "[('rye', 7), ('oats', 10), ('wheat', 16), ('barley', 22)]\n");
-    assert!(!folder.path().join("called-taxed").exists());
 }
 
 #[cfg(all(feature = "parquet", feature = "scripts"))]
@@ -316,16 +301,6 @@ fn a_node_of_format_5_starts_with_its_table_and_its_role() {
     let rows = out(&folder, &format!("job result {} {at}", append["id"].as_str().unwrap()));
     assert_eq!(rows.lines().count(), 3);
     assert_eq!(rows, folder.out("cat local-sales"));
-}
-
-#[cfg(feature = "scripts")]
-#[test]
-fn saved_calls_of_format_6_with_a_version_are_reused() {
-    let done = run_script(&unpacked(&FORMAT_6), "paid.py local");
-    assert_eq!(done.out, "[('RYE', 6, 3), ('OATS', 8, 4), ('RYE', 6, 3), ('BARLEY', 12, 6)]\n");
-    for function in ["price", "embed", "Tax"] {
-        assert!(done.err.contains(&format!("{function}: reused 4 saved calls, and made 0")), "{done:?}");
-    }
 }
 
 #[cfg(all(feature = "parquet", feature = "scripts"))]
