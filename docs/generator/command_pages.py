@@ -7,6 +7,7 @@ import os
 import re
 import subprocess
 import sys
+from dataclasses import dataclass, field
 from typing import Callable, Iterator, NamedTuple
 
 import markup
@@ -27,15 +28,19 @@ ENTRY = re.compile(r"^ {2,6}([-<\[]\S*(?: \S+)*)(.*\n(?: {7}.*\n|\n)*)", re.MULT
 REMARK = re.compile(r"\[((?:default|possible values|alias|aliases): .*?)\]")
 # Its only flags are those that choose a cluster, and `--help`.
 PLAIN_CLIENT = "admin"
+# The commands whose pages link to that of another command for all that the two have in common.
+BASES = {"submit": "run", "check": "run", "master": "serve", "worker": "serve"}
 CLIENT_NOTE = (
     "It also takes the [flags that choose a cluster](../cli.md#flags-that-choose-a-cluster)."
 )
 
 
-class Entry(NamedTuple):
+@dataclass(frozen=True)
+class Entry:
     """An argument or a flag of a command."""
 
-    group: str
+    # Commands may list the same flag in different groups.
+    group: str = field(compare=False)
     syntax: str
     # As Markdown.
     about: str
@@ -139,8 +144,11 @@ def listing(words: list[str], entries: list[Entry], addresses: dict[Entry, str])
             yield entry.about
 
     if described:
-        links = ", ".join(f"[`{entry.syntax}`]({addresses[entry]})" for entry in described)
-        yield f"**As for other commands:** {links}"
+        yield f"**As for other commands:** {links(described, addresses)}"
+
+
+def links(entries: list[Entry], addresses: dict[Entry, str]) -> str:
+    return ", ".join(f"[`{entry.syntax}`]({addresses[entry]})" for entry in entries)
 
 
 def flags(
@@ -164,12 +172,32 @@ def contents(command: Command, link: Callable[[list[str]], str]) -> str:
 
 
 def shared_entries(command: Command) -> list[Entry]:
-    """The flags that all apps of a command have."""
+    """The flags that all apps of a command have, as its first app describes them."""
     if not command.has_apps or not command.subcommands:
         return []
 
     apps = [app for app, _ in command.subcommands]
-    return [entry for entry in apps[0].entries if all(entry in app.entries for app in apps)]
+    common = set.intersection(*({entry.syntax for entry in app.entries} for app in apps))
+    return [entry for entry in apps[0].entries if entry.syntax in common]
+
+
+def own_entries(command: Command) -> dict[str, list[Entry]]:
+    """The entries of each subcommand, without the flags of every app."""
+    shared = shared_entries(command)
+    return {
+        subcommand.words[-1]: [entry for entry in subcommand.entries if entry not in shared]
+        for subcommand, _ in command.subcommands
+    }
+
+
+def flags_of_every_app(
+    command: Command, client_flags: list[Entry], addresses: dict[Entry, str]
+) -> Iterator[str]:
+    shared = shared_entries(command)
+    if shared:
+        yield "## Flags of every app"
+        yield "These flags come after the name of the app."
+        yield from flags(command.words, shared, client_flags, addresses)
 
 
 def blocks(
@@ -181,18 +209,41 @@ def blocks(
     if command.subcommands:
         yield contents(command, lambda words: f"#{'-'.join(words)}")
     yield from flags(command.words, command.entries, client_flags, addresses)
+    yield from flags_of_every_app(command, client_flags, addresses)
 
-    shared = shared_entries(command)
-    if shared:
-        yield "## Flags of every app"
-        yield "These flags come after the name of the app."
-        yield from flags(command.words, shared, client_flags, addresses)
-
+    entries = own_entries(command)
     for subcommand, _ in command.subcommands:
         marks = "#" * len(command.words)
         yield f"{marks} {' '.join(subcommand.words)}"
-        own_entries = [entry for entry in subcommand.entries if entry not in shared]
-        yield from blocks(subcommand._replace(entries=own_entries), client_flags, addresses)
+        own = subcommand._replace(entries=entries[subcommand.words[-1]])
+        yield from blocks(own, client_flags, addresses)
+
+
+def differences(
+    command: Command, base: Command, client_flags: list[Entry], addresses: dict[Entry, str]
+) -> Iterator[str]:
+    """Like `blocks`, for a command that takes the apps of `base`. Says only how its apps differ."""
+    base_name = base.words[-1]
+    entries = own_entries(command)
+    apps = ", ".join(f"[`{app}`]({base_name}.md#gristmill-{base_name}-{app})" for app in entries)
+
+    yield command.about
+    yield markup.fenced("text", f"{command.usage}\n{command.examples}")
+    yield f"It takes these apps of `{base_name}` with their own flags, except as noted below: {apps}."
+    yield from flags(command.words, command.entries, client_flags, addresses)
+    yield from flags_of_every_app(command, client_flags, addresses)
+
+    base_entries = own_entries(base)
+    for app, _ in command.subcommands:
+        inherited = base_entries[app.words[-1]]
+        syntaxes = {entry.syntax for entry in app.entries}
+        missing = [entry for entry in inherited if entry.syntax not in syntaxes]
+        added = [entry for entry in entries[app.words[-1]] if entry not in inherited]
+        if missing or added:
+            yield f"## {' '.join(app.words)}"
+            yield from listing(app.words, added, addresses)
+        if missing:
+            yield f"**It does not take:** {links(missing, addresses)}"
 
 
 def pages(program: str) -> dict[str, str]:
@@ -212,7 +263,19 @@ def pages(program: str) -> dict[str, str]:
     ]
 
     texts = {"cli.md": markup.page("Command line", overview)}
-    for name, command in commands.items():
-        body = list(blocks(command, client_flags, {}))
+    described: dict[str, dict[Entry, str]] = {}
+    # A base comes before the commands that link to it.
+    for name in sorted(commands, key=lambda name: name in BASES):
+        command = commands[name]
+        base = BASES.get(name, "")
+        addresses = {
+            entry: f"{base}.md{anchor}" for entry, anchor in described.get(base, {}).items()
+        }
+        if base and command.has_apps:
+            body = list(differences(command, commands[base], client_flags, addresses))
+        else:
+            body = list(blocks(command, client_flags, addresses))
+
+        described[name] = addresses
         texts[f"cli/{name}.md"] = markup.page(f"gristmill {name}", body)
     return texts

@@ -171,8 +171,10 @@ def attributes(cls: type) -> dict[str, tuple[str, str]]:
 
 
 def members(cls: type) -> list[str]:
-    """The attributes of a class, and then its own methods and properties."""
-    names = list(attributes(cls))
+    """The attributes of a class that no public base has, and then its own methods and properties."""
+    public_bases = [base for base in cls.__mro__[1:] if base.__name__ in gm.__all__]
+    inherited = {name for base in public_bases for name in attributes(base)}
+    names = [name for name in attributes(cls) if name not in inherited]
     for name, value in vars(cls).items():
         if not name.startswith("_") and (inspect.isfunction(value) or isinstance(value, property)):
             names.append(name)
