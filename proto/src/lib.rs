@@ -28,6 +28,9 @@ pub mod v1 {
 
     include!("generated/gristmill.v1.rs");
 
+    // prost derives `Eq` for no message that contains a list of messages.
+    impl Eq for JobError {}
+
     impl JobSpec {
         /// A job of an app that the workers have, such as `wordcount`. Inputs and output are names in the cluster's store.
         pub fn new(app: &str, inputs: impl IntoIterator<Item: Into<String>>, output: &str) -> Self {

@@ -58,6 +58,9 @@ fn generate(out: &Path) {
     fs::write(out.join("internal.bin"), internal.encode_to_vec()).unwrap();
     tonic_prost_build::configure()
         .skip_debug(SECRETS)
+        // Errors have these large fields, and are returned by value.
+        .boxed("fields")
+        .boxed("next_step_fields")
         .client_mod_attribute(".", GRPC_ONLY)
         .server_mod_attribute(".", GRPC_ONLY)
         .bytes(".")

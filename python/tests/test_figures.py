@@ -189,5 +189,6 @@ def test_a_note_advises_in_python(capfd: pytest.CaptureFixture[str]) -> None:
 
 def test_each_advice_of_the_program_has_words_in_python() -> None:
     source = (Path(__file__).parents[2] / "engine/src/error/advice.rs").read_text()
+    source, _, _ = source.partition("// Commands for a cluster")
     variants = re.findall(r"^    (\w+) =>", source, re.MULTILINE)
     assert [re.sub(r"(?<!^)(?=[A-Z])", "_", variant).lower() for variant in variants] == list(advice.WORDS)

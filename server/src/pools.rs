@@ -216,7 +216,11 @@ impl JobSubmitter {
         let missing = |problem: &str, command: &str| {
             let message = format!("user {}, who submits the jobs of MapReduceJobs, {problem}", self.user);
             let next_step = format!("run `gristmill user {command}`");
-            api_status(ApiError::Refused { code: Kind::Unavailable, message, next_step })
+            api_status(ApiError::Refused {
+                code: Kind::Unavailable,
+                message: message.into(),
+                next_step: next_step.into(),
+            })
         };
 
         let user = found.ok_or_else(|| missing("does not exist", &format!("add {} --role user", self.user)))?;
@@ -354,7 +358,12 @@ mod tests {
     #[test]
     fn kubernetes_sees_progress_and_the_kind_of_a_failure_but_no_record() {
         let reason = api::job_error::Reason::TaskFailed.into();
-        let error = api::JobError { reason, message: "KeyError: secret".into(), next_step: "remove secret".into() };
+        let error = api::JobError {
+            reason,
+            message: "KeyError: secret".into(),
+            next_step: "remove secret".into(),
+            ..Default::default()
+        };
         let maps = Some(api::TaskCounts { total: 4, done: 3, failures: 1, ..Default::default() });
         let waits = "pool cpu: a pod waits: Unschedulable";
         let notices = vec![waits.into(), "retrying: cannot list t/key=secret/".into()];
@@ -362,7 +371,10 @@ mod tests {
 
         let shown = for_kubernetes(job);
         let next_step = "see `gristmill job show j-1`".into();
-        assert_eq!(shown.error, Some(api::JobError { reason, message: "a task failed".into(), next_step }));
+        assert_eq!(
+            shown.error,
+            Some(api::JobError { reason, message: "a task failed".into(), next_step, ..Default::default() })
+        );
         assert_eq!(shown.notices, [waits, "retrying: (withheld)"]);
         assert_eq!(shown.maps, maps);
     }
@@ -371,7 +383,7 @@ mod tests {
     fn the_operator_sees_why_a_job_was_cancelled() {
         let reason = api::job_error::Reason::Cancelled.into();
         let message = "cancelled by kubernetes: its MapReduceJob was suspended".into();
-        let error = Some(api::JobError { reason, message, next_step: String::new() });
+        let error = Some(api::JobError { reason, message, next_step: String::new(), ..Default::default() });
         let job = api::JobStatus { error: error.clone(), ..Default::default() };
         assert_eq!(for_kubernetes(job).error, error);
     }

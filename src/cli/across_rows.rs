@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use gristmill_engine::error::Advice;
+use gristmill_engine::error::{Advice, Error, Message};
 use gristmill_engine::steps::{Graph, Join, Step};
 
 use super::flags::{ALL_INPUTS, AppendFlags};
@@ -78,5 +78,5 @@ fn misses_rows(operation: &str) -> Failure {
 }
 
 fn refusal(problem: &str) -> Failure {
-    Failure::Usage(format!("{problem}; {}", Advice::RebuildOrPerRun))
+    Error::Setting(Message::advised(problem, Advice::RebuildOrPerRun)).into()
 }

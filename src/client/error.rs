@@ -4,6 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 use std::{fmt, io};
 
+use gristmill_cluster::control::message::of_job_error;
+use gristmill_engine::error::{Advice, Message};
 use gristmill_raft::net::Error as Outcome;
 use gristmill_server::net::grpc_status;
 use tonic::{Code, Status};
@@ -17,6 +19,8 @@ pub struct Error {
     pub(crate) cause: Cause,
     /// Whether a master has answered that its store fails temporarily.
     pub(crate) is_store_outage: bool,
+    /// What a master has answered, with its advice and its place. Empty for other errors.
+    pub(crate) refusal: Message,
 }
 
 /// The kinds of errors.
@@ -82,8 +86,18 @@ impl Error {
         }
     }
 
+    /// The text of the error, with its advice and its place.
+    pub(crate) fn message(&self) -> Message {
+        let text = self.to_string();
+        match &self.cause {
+            Cause::Job(status) => why_it_ended(status),
+            _ if self.refusal.as_str() == text => self.refusal.clone(),
+            _ => text.into(),
+        }
+    }
+
     pub(super) fn with_cause(kind: ErrorKind, cause: Cause) -> Self {
-        Self { kind, cause, is_store_outage: false }
+        Self { kind, cause, is_store_outage: false, refusal: Message::default() }
     }
 
     pub(super) fn new(kind: ErrorKind, text: impl ToString) -> Self {
@@ -122,7 +136,9 @@ impl From<Status> for Error {
             Code::DataLoss => ErrorKind::Damaged,
             _ => ErrorKind::Unknown,
         };
-        Self { kind, cause: Cause::Call(outcome), is_store_outage: grpc_status::is_store_outage(&status) }
+        let (problem, next_step) = grpc_status::message_and_next_step(&status);
+        let refusal = with_next_step(problem, next_step);
+        Self { kind, cause: Cause::Call(outcome), is_store_outage: grpc_status::is_store_outage(&status), refusal }
     }
 }
 
@@ -147,19 +163,22 @@ impl std::error::Error for Error {
     }
 }
 
-fn why_it_ended(job: &api::JobStatus) -> String {
-    let Some(api::JobError { message, next_step, .. }) = &job.error else {
+fn why_it_ended(job: &api::JobStatus) -> Message {
+    let Some(error) = &job.error else {
         let state = job.state().as_str_name().trim_start_matches("JOB_STATE_").to_lowercase();
-        return format!("the job ended in state '{state}'");
+        return format!("the job ended in state '{state}'").into();
     };
-    let has_code = job.spec.as_ref().and_then(|spec| spec.app.as_ref()).is_some_and(|app| !app.files.is_empty());
+    let (problem, next_step) = of_job_error(error);
 
-    // A retry would run the job's old code, so advise resubmitting instead. The text is replaced here because on the
-    // masters it is part of the replicated state and cannot change.
-    let next_step = if has_code {
-        next_step.replacen("retry the job", "submit it again (a retry runs the old code)", 1)
-    } else {
-        next_step.clone()
-    };
-    if next_step.is_empty() { message.clone() } else { format!("{message}; {next_step}") }
+    // A retry would run the job's old code, so advise resubmitting instead.
+    let has_code = job.spec.as_ref().and_then(|spec| spec.app.as_ref()).is_some_and(|app| !app.files.is_empty());
+    let next_step = next_step.worded(|advice| match advice {
+        Advice::RetryJob if has_code => Some("submit it again (a retry runs the old code)"),
+        _ => None,
+    });
+    with_next_step(problem, next_step)
+}
+
+fn with_next_step(problem: Message, next_step: Message) -> Message {
+    if next_step.is_empty() { problem } else { problem + "; " + next_step }
 }

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use gristmill_cluster::control::spec;
+use gristmill_engine::error::Advice;
 use gristmill_raft::net::Error as Outcome;
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status, Streaming};
@@ -14,9 +15,7 @@ use super::api::{JobSpec, JobState, JobStatus};
 use super::error::Cause;
 use super::{Client, Error, ErrorKind, WITHIN, api, request};
 
-/// Text of the error for an app that no worker offers.
-const NO_WORKER: &str = "no worker offers";
-/// Minimum time for which a submission is retried after the `NO_WORKER` error, because a worker that offers the app may
+/// Minimum time for which a submission is retried that no worker can run, because a worker that offers the app may
 /// be starting.
 const NO_WORKER_GRACE: Duration = Duration::from_secs(5);
 /// Pause between two attempts to submit.
@@ -93,7 +92,7 @@ impl Client {
                 // Do not retry: the connection has already waited for the cluster.
                 Cause::Call(Outcome::NotSent(_)) if is_first => return Err(error),
                 Cause::Call(Outcome::Unknown(why))
-                    if why.contains(NO_WORKER) && failing_for >= self.wait.max(NO_WORKER_GRACE) =>
+                    if error.refusal.advises(Advice::StartWorker) && failing_for >= self.wait.max(NO_WORKER_GRACE) =>
                 {
                     return Err(Error::new(ErrorKind::NoWorker, why));
                 }

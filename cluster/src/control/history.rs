@@ -165,7 +165,8 @@ fn incident_events(cluster: u64, incident: &wire::Incident) -> impl Iterator<Ite
     };
     let detail = if kind == Kind::Pass { job_name(cluster, incident.pass) } else { incident.detail.clone() };
     let cause = public_cause(incident.cause()).into();
-    let event = JobEvent { time_ms: at_ms, kind: kind.into(), what, detail, cause, ..shared };
+    let event =
+        JobEvent { time_ms: at_ms, kind: kind.into(), what, detail, cause, fields: incident.fields.clone(), ..shared };
     assigned_event.into_iter().chain([event])
 }
 
@@ -203,5 +204,6 @@ fn ended(cluster: u64, job: &Job) -> Option<JobEvent> {
         None if job.next == 0 => String::new(),
         None => format!("{} follows", job_name(cluster, job.next)),
     };
-    Some(JobEvent { detail, ..event(job.ended_ms, kind, what) })
+    let fields = error.and_then(|error| error.fields.clone());
+    Some(JobEvent { detail, fields, ..event(job.ended_ms, kind, what) })
 }

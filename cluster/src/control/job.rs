@@ -258,6 +258,7 @@ impl Job {
     /// Adds an incident to the history. Drops the oldest incident if the history is full.
     pub(super) fn add_incident(&mut self, mut incident: wire::Incident) {
         incident.detail = super::task::truncate(incident.detail, limits::INCIDENT_BYTES);
+        incident.fields = super::message::bounded(&incident.detail, incident.fields);
         self.incidents.push_back(Arc::new(incident));
         if self.incidents.len() > knob!(limits::INCIDENTS, 1, 4) {
             self.incidents.pop_front();

@@ -24,6 +24,8 @@ pub const TEAMS_LEVEL: u32 = 5;
 /// [`gristmill_engine::stats::functions`].
 pub const FIGURES_LEVEL: u32 = 10;
 
+/// The lowest feature level at which the errors of a job keep their advice and their place as fields.
+pub const FIELDS_LEVEL: u32 = 11;
 /// How long a submission key is remembered, in milliseconds. During this time, a submission with the same key returns
 /// the existing job.
 pub const KEY_MS: u64 = 24 * 60 * 60 * 1000;
@@ -77,6 +79,10 @@ pub(crate) const HEAVY_KEY_BYTES: usize = heavy::KEY_BYTES;
 pub const ERROR_BYTES: usize = 4 << 10;
 /// Maximum length of the advice that comes with an error, in bytes.
 pub(crate) const NEXT_STEP_BYTES: usize = 1 << 10;
+/// Maximum number of pieces of advice in the fields of a message.
+pub const ADVICE: usize = 8;
+/// Maximum length of each text in the fields of a message other than its path, in bytes.
+pub const FIELD_BYTES: usize = 200;
 /// Maximum length of an input's or output's name, in bytes.
 pub(crate) const NAME_BYTES: usize = 1 << 10;
 /// Maximum length of a user name or an app name, in bytes.

@@ -75,6 +75,7 @@ pub mod job;
 mod jobs;
 pub mod limits;
 pub mod master;
+pub mod message;
 pub mod passes;
 pub mod pools;
 mod record;

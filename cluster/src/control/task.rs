@@ -164,9 +164,10 @@ pub(super) fn bounded_counters(mut counters: Vec<wire::Counter>) -> Vec<wire::Co
     counters
 }
 
-/// Truncates a failure's message and input name to their maximum lengths.
+/// Truncates a failure's message, input name and fields to their maximum lengths.
 pub(super) fn bounded(mut failure: wire::Failure) -> wire::Failure {
     failure.message = truncate(failure.message, limits::ERROR_BYTES);
     failure.input = truncate(failure.input, limits::NAME_BYTES);
+    failure.fields = super::message::bounded(&failure.message, failure.fields);
     failure
 }

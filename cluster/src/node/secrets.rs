@@ -6,6 +6,8 @@ use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::sync::Arc;
 
+use gristmill_engine::error::{Message, Place};
+
 use crate::auth::Secret;
 
 /// Environment variable that lists the names of a job's secrets, separated by commas.
@@ -89,6 +91,29 @@ impl Mask {
         self.mask_end(&self.text(text))
     }
 
+    /// Like [`Mask::cut_text`], for the text and the place of a message.
+    pub(super) fn message(&self, message: &Message) -> Message {
+        let text = self.cut_text(message);
+        let by_parts = message.map_text(|part| self.text(part).into());
+        // A value that reaches into a piece of advice, or is cut short, shows only in the whole text.
+        let advice = if by_parts.as_str() == text { by_parts.advice() } else { &[] };
+
+        let mask = |field: Option<String>| field.map(|field| self.cut_text(&field));
+        let Place { task, attempt, path, offset, exception, function, file, line, reason } =
+            message.place().cloned().unwrap_or_default();
+        Message::with_advice(text, advice.iter().cloned()).at(Place {
+            task: mask(task),
+            attempt,
+            path: mask(path),
+            offset,
+            exception: mask(exception),
+            function: mask(function),
+            file: mask(file),
+            line,
+            reason: mask(reason),
+        })
+    }
+
     /// Replaces the end of a text if a value begins with it.
     fn mask_end(&self, text: &str) -> String {
         let begins_value = |start: &usize| self.0.iter().any(|value| value.starts_with(&text[*start..]));
@@ -144,6 +169,15 @@ mod tests {
         }
         assert_eq!(mask.bytes(b"\xffabc\xfe"), b"\xff***\xfe");
         assert_eq!([mask.cut_text("é: first li"), mask.cut_text("é: fir")], ["é: ***", "é: fir"]);
+    }
+
+    #[test]
+    fn a_masked_message_keeps_its_advice_and_has_no_value_in_its_place() {
+        let message = |key: &str| {
+            let place = Place { reason: Some(format!("bad {key}")), ..Place::of_path(key) };
+            Message::advised(format!("bad {key}"), gristmill_engine::error::Advice::AllowNetwork).at(place)
+        };
+        assert_eq!(Mask::new(["sk-123456"]).message(&message("sk-123456")), message("***"));
     }
 
     #[test]

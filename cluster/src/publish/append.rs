@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use gristmill_engine::error::Advice;
+use gristmill_engine::error::{Advice, Message};
 use gristmill_engine::knob;
 use gristmill_engine::mem::digest::Digest;
 use gristmill_engine::output::PartSummary;
@@ -28,10 +28,10 @@ const MAX_REWRITTEN: u64 = 1 << 30;
 /// Rewrites one part, which keeps a thread busy.
 pub(crate) type Work = Box<dyn FnOnce() -> Rewritten + Send>;
 /// The content of a rewritten part, its summary and its digest.
-type Rewritten = Result<(Vec<u8>, PartSummary, Digest), String>;
+type Rewritten = Result<(Vec<u8>, PartSummary, Digest), Message>;
 
 /// The error for an output that cannot be added to a table. Callers recognise it by [`Kind::Changed`].
-pub(crate) fn refused(why: impl Into<String>) -> Error {
+pub(crate) fn refused(why: impl Into<Message>) -> Error {
     Error::new(Kind::Changed, why)
 }
 
@@ -98,7 +98,7 @@ async fn manifest_meta<S: Store>(store: &S, output: &Name, manifest: &Name) -> R
 
     let overwrite = false;
     if obstacle(store, output, overwrite).await? == Some(Obstacle::Unfinished) {
-        return Err(refused(format!("a job is publishing it, or failed to; {}", Advice::WaitOrOverwrite)));
+        return Err(refused(Message::advised("a job is publishing it, or failed to", Advice::WaitOrOverwrite)));
     }
     Ok(None)
 }
@@ -260,10 +260,10 @@ async fn stage_rewrites<S: Store, F: Future<Output = Option<Rewritten>>>(
             Original::InTable(name) => decision.output.join(name)?,
             Original::OfJob(index) => decision.parts[*index].key.clone(),
         };
-        let unreadable = |e: Error| Error::new(e.kind, rewrite.refusal(&e));
+        let unreadable = |e: Error| Error::new(e.kind, rewrite.refusal(e.text));
         if store.head(&original).await.map_err(unreadable)?.len > MAX_REWRITTEN {
-            let cause = format!("it has more than {} MiB; {}", MAX_REWRITTEN >> 20, Advice::Rebuild);
-            return Err(refused(rewrite.refusal(&cause)));
+            let cause = Message::advised(format!("it has more than {} MiB", MAX_REWRITTEN >> 20), Advice::Rebuild);
+            return Err(refused(rewrite.refusal(cause)));
         }
 
         let bytes = content(store, &original).await.map_err(unreadable)?;
@@ -273,7 +273,7 @@ async fn stage_rewrites<S: Store, F: Future<Output = Option<Rewritten>>>(
             let digest = Digest::of(&bytes);
             Ok((bytes, summary, digest))
         });
-        let done = offload(work).await.unwrap_or_else(|| Err(rewrite.refusal(&"the master has panicked")));
+        let done = offload(work).await.unwrap_or_else(|| Err(rewrite.refusal("the master has panicked")));
         let (bytes, summary, digest) = done.map_err(refused)?;
 
         let source = Source { key: folder.join(&rewrite.name)?, len: bytes.len() as u64, digest };

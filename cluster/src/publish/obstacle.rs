@@ -1,14 +1,10 @@
 //! Decides whether a job may write its output under a name.
 
-use gristmill_engine::error::Advice;
-use gristmill_engine::error::OUTPUT_CHOICES;
+use gristmill_engine::error::{Advice, Message};
 use gristmill_engine::output::commit::{Manifest, SUCCESS};
 use gristmill_engine::output::table::Table;
 
 use crate::store::{Error, Kind, Name, PUBLISHING, Store, content};
-
-const FOREIGN_ADVICE: &str =
-    "choose another name; to replace a partition, write to its table with --partition-by and --replace-partitions";
 
 /// Why a job may not write its output under a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,21 +22,26 @@ pub enum Obstacle {
 impl Obstacle {
     /// Returns a description of the problem, and advice for the user. The description is meant to follow the output's
     /// name, as in "output NAME exists".
-    pub fn explained(self) -> (&'static str, &'static str) {
+    pub fn explained(self) -> (Message, Message) {
         match self {
-            Self::Exists => ("exists", OUTPUT_CHOICES),
+            Self::Exists => ("exists".into(), Advice::ChooseHowToWrite.into()),
             Self::Unfinished => {
-                ("exists, unfinished: a job is publishing it, or failed to", Advice::RenameOrOverwrite.text())
+                ("exists, unfinished: a job is publishing it, or failed to".into(), Advice::RenameOrOverwrite.into())
             }
-            Self::Foreign => ("is not the output of a job, so --overwrite leaves it alone", FOREIGN_ADVICE),
-            Self::Object => ("is a file, but an output is a folder", "choose another name, or delete the file"),
+            Self::Foreign => (
+                Message::from("is not the output of a job, so ") + Advice::OverwriteSpares,
+                Message::advised("choose another name", Advice::ReplacePartition),
+            ),
+            Self::Object => {
+                ("is a file, but an output is a folder".into(), "choose another name, or delete the file".into())
+            }
         }
     }
 
     pub(super) fn error(self, output: &Name) -> Error {
         let (why, advice) = self.explained();
         let kind = if matches!(self, Self::Exists | Self::Unfinished) { Kind::AlreadyExists } else { Kind::Denied };
-        Error::new(kind, format!("output {output} {why}; {advice}"))
+        Error::new(kind, Message::from(format!("output {output} ")) + why + "; " + advice)
     }
 }
 

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt as _, stream};
-use gristmill_engine::error::Advice;
+use gristmill_engine::error::{Advice, Message};
 use gristmill_engine::input::{self, Hidden, Outputs};
 use gristmill_engine::knob;
 use gristmill_engine::output::commit::{Manifest, SUCCESS};
@@ -293,9 +293,9 @@ impl<S: Store> Listing<'_, S> {
         }
         let stored = self.read(&output, SUCCESS).await?;
         let Some(manifest) = stored.as_ref().and_then(|bytes| Manifest::from_bytes(bytes).ok()) else {
-            let text = format!(
-                "{output} is an unfinished output: its job is still publishing it, or failed to; {}",
-                Advice::WaitOrOverwrite
+            let text = Message::advised(
+                format!("{output} is an unfinished output: its job is still publishing it, or failed to"),
+                Advice::WaitOrOverwrite,
             );
             return if is_publishing { Err(Error::new(Kind::Denied, text)) } else { Ok(None) };
         };

@@ -33,6 +33,7 @@ pub use name::Name;
 pub use pattern::Pattern;
 pub use selection::Selection;
 
+use gristmill_engine::error::Message;
 use gristmill_engine::scratch::Mapping;
 
 /// Maximum number of objects on one page of a listing.
@@ -192,11 +193,11 @@ pub enum Kind {
 pub struct Error {
     pub kind: Kind,
     /// What failed, where, and what to do, in one line.
-    pub text: String,
+    pub text: Message,
 }
 
 impl Error {
-    pub fn new(kind: Kind, text: impl Into<String>) -> Self {
+    pub fn new(kind: Kind, text: impl Into<Message>) -> Self {
         Self { kind, text: text.into() }
     }
 }

@@ -93,7 +93,13 @@ fn submit(world: &mut World, n: u8) {
 fn failure(n: u8) -> wire::Failure {
     let causes = [Cause::App, Cause::Record, Cause::Limit, Cause::Worker, Cause::Returned, Cause::Worker];
     let cause = causes[usize::from(n) % causes.len()];
-    wire::Failure { cause: cause.into(), message: "x".repeat(usize::from(n) * 40), input: "in/0".into(), offset: 3 }
+    wire::Failure {
+        cause: cause.into(),
+        message: "x".repeat(usize::from(n) * 40),
+        input: "in/0".into(),
+        offset: 3,
+        ..Default::default()
+    }
 }
 
 fn apply(world: &mut World, op: Op) {

@@ -135,7 +135,12 @@ fn a_job_fails_with_its_pass_or_if_a_kept_output_is_claimed() {
     let mut world = World::new(1, 2);
     let job = world.accepted("ann", "k", with_steps("out/a"));
     let pass = reach(&mut world, job, PASSES[1], JobState::Mapping).id;
-    let error = Some(JobError { reason: Reason::Input.into(), message: "gone".into(), next_step: "look".into() });
+    let error = Some(JobError {
+        reason: Reason::Input.into(),
+        message: "gone".into(),
+        next_step: "look".into(),
+        ..Default::default()
+    });
     world.commit("system", Action::FailJob(wire::FailJob { job: pass, error, unpublishable: false }));
     let error = world.state().job(job).unwrap().error.clone().unwrap();
     assert_eq!((error.reason(), &*error.message, &*error.next_step), (Reason::Input, "step b, round 1: gone", "look"));

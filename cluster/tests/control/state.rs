@@ -89,7 +89,7 @@ pub(super) fn done(content: u8) -> What {
 
 fn failure(cause: Cause, input: &str) -> What {
     let message = "it broke ".repeat(1_000);
-    What::Failure(wire::Failure { cause: cause.into(), message, input: input.into(), offset: 7 })
+    What::Failure(wire::Failure { cause: cause.into(), message, input: input.into(), offset: 7, ..Default::default() })
 }
 
 #[test]

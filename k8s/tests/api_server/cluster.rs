@@ -95,7 +95,7 @@ impl Jobs for Cluster {
             let Some(job) = state.jobs.get_mut(job) else { return };
             if job.ended_ms == 0 && job.state() != JobState::Committing {
                 let (reason, message) = (job_error::Reason::Cancelled.into(), format!("cancelled by operator: {why}"));
-                job.error = Some(JobError { reason, message, next_step: String::new() });
+                job.error = Some(JobError { reason, message, ..Default::default() });
                 job.state = JobState::Cancelled.into();
                 job.ended_ms = now_ms();
             }

@@ -1017,7 +1017,7 @@ pub struct Counter {
     pub value: u64,
 }
 /// Why an attempt failed.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Failure {
     #[prost(enumeration = "failure::Cause", tag = "1")]
     pub cause: i32,
@@ -1030,6 +1030,11 @@ pub struct Failure {
     /// For a bad record: its offset in the input, in bytes.
     #[prost(uint64, tag = "4")]
     pub offset: u64,
+    /// The advice in `message`, and its place. Ignored below feature level 11.
+    #[prost(message, optional, boxed, tag = "5")]
+    pub fields: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::super::v1::MessageFields>,
+    >,
 }
 /// Nested message and enum types in `Failure`.
 pub mod failure {
@@ -1704,7 +1709,7 @@ pub struct JobPublished {
     #[prost(uint64, tag = "1")]
     pub job: u64,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FailJob {
     #[prost(uint64, tag = "1")]
     pub job: u64,
@@ -1868,14 +1873,14 @@ pub struct Lost {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Fetched {}
 /// The result of a command.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Reply {
     #[prost(oneof = "reply::Outcome", tags = "1, 2, 3, 4, 5, 6")]
     pub outcome: ::core::option::Option<reply::Outcome>,
 }
 /// Nested message and enum types in `Reply`.
 pub mod reply {
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Outcome {
         #[prost(message, tag = "1")]
         Accepted(super::Accepted),
@@ -1913,7 +1918,7 @@ pub struct ChangesCounted {
     pub verdicts: ::prost::alloc::vec::Vec<i32>,
 }
 /// Why a command was rejected.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Refused {
     #[prost(enumeration = "refused::Code", tag = "1")]
     pub code: i32,
@@ -1923,6 +1928,11 @@ pub struct Refused {
     /// Advice for the user, in one line.
     #[prost(string, tag = "3")]
     pub next_step: ::prost::alloc::string::String,
+    /// The advice in `next_step`.
+    #[prost(message, optional, boxed, tag = "4")]
+    pub next_step_fields: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::super::v1::MessageFields>,
+    >,
 }
 /// Nested message and enum types in `Refused`.
 pub mod refused {
@@ -2110,7 +2120,7 @@ pub struct IncidentsRecord {
     pub incidents: ::prost::alloc::vec::Vec<Incident>,
 }
 /// An event in the history of a job, other than the submission, the plan, and attempts that counted.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Incident {
     /// The state's time.
     #[prost(uint64, tag = "1")]
@@ -2144,6 +2154,11 @@ pub struct Incident {
     /// For KIND_PASS: the job of the pass.
     #[prost(uint64, tag = "12")]
     pub pass: u64,
+    /// For KIND_FAILED: the advice in `detail`, and its place.
+    #[prost(message, optional, boxed, tag = "13")]
+    pub fields: ::core::option::Option<
+        ::prost::alloc::boxed::Box<super::super::v1::MessageFields>,
+    >,
 }
 /// Nested message and enum types in `Incident`.
 pub mod incident {

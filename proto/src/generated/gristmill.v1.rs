@@ -3709,7 +3709,7 @@ pub struct AppFile {
     pub bytes: u64,
 }
 /// Why a job failed or was cancelled.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct JobError {
     /// Reason for programs.
     #[prost(enumeration = "job_error::Reason", tag = "1")]
@@ -3720,6 +3720,14 @@ pub struct JobError {
     /// Advice for the user, in one line. May be empty. At most 1 KiB.
     #[prost(string, tag = "3")]
     pub next_step: ::prost::alloc::string::String,
+    /// The advice in `message`, and the place of the failure.
+    #[prost(message, optional, boxed, tag = "4")]
+    pub fields: ::core::option::Option<::prost::alloc::boxed::Box<MessageFields>>,
+    /// The advice in `next_step`.
+    #[prost(message, optional, boxed, tag = "5")]
+    pub next_step_fields: ::core::option::Option<
+        ::prost::alloc::boxed::Box<MessageFields>,
+    >,
 }
 /// Nested message and enum types in `JobError`.
 pub mod job_error {
@@ -3784,6 +3792,54 @@ pub mod job_error {
             }
         }
     }
+}
+/// What a message says, for programs. A field is absent if it is unknown or does not apply. The whole is absent for a job
+/// that ran below feature level 11, and for a caller from whom the job's data is withheld.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct MessageFields {
+    /// The parts of the text that name a flag or a command, in order. At most 8.
+    #[prost(message, repeated, tag = "1")]
+    pub advice: ::prost::alloc::vec::Vec<Advice>,
+    /// The task that failed, such as "map 12". This and the other texts are cut after 200 bytes.
+    #[prost(string, optional, tag = "2")]
+    pub task: ::core::option::Option<::prost::alloc::string::String>,
+    /// Its attempt, as in events and logs.
+    #[prost(string, optional, tag = "3")]
+    pub attempt: ::core::option::Option<::prost::alloc::string::String>,
+    /// The input or output. Absent if its name has more than 1,024 bytes.
+    #[prost(string, optional, tag = "4")]
+    pub path: ::core::option::Option<::prost::alloc::string::String>,
+    /// The offset in that input after decompression, in bytes. For a failure of the job's code, how far it had read.
+    #[prost(uint64, optional, tag = "5")]
+    pub offset: ::core::option::Option<u64>,
+    /// The class of the exception that Python code has raised.
+    #[prost(string, optional, tag = "6")]
+    pub exception: ::core::option::Option<::prost::alloc::string::String>,
+    /// The function that has raised it.
+    #[prost(string, optional, tag = "7")]
+    pub function: ::core::option::Option<::prost::alloc::string::String>,
+    /// The source file of that function.
+    #[prost(string, optional, tag = "8")]
+    pub file: ::core::option::Option<::prost::alloc::string::String>,
+    /// The line in that file, counted from 1.
+    #[prost(uint32, optional, tag = "9")]
+    pub line: ::core::option::Option<u32>,
+    /// What has gone wrong, without the place and the record.
+    #[prost(string, optional, tag = "10")]
+    pub reason: ::core::option::Option<::prost::alloc::string::String>,
+}
+/// A part of a text that says what to do, in the words of the command line. A client may put its own words in its place.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Advice {
+    /// Such as "skip_bad_records". More names may be added.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Offset of its first byte in the text, as UTF-8.
+    #[prost(uint32, tag = "2")]
+    pub start: u32,
+    /// Offset of the byte after its last one.
+    #[prost(uint32, tag = "3")]
+    pub end: u32,
 }
 /// Numbers of tasks of one stage.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4330,7 +4386,7 @@ pub struct LogsRequest {
     #[prost(bool, tag = "3")]
     pub follow: bool,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LogLine {
     /// Milliseconds since 1970-01-01 UTC by the worker's clock.
     #[prost(uint64, tag = "1")]
@@ -4350,6 +4406,9 @@ pub struct LogLine {
     /// A warning or an exception of Python code, for the program that started the job. At most 256 KiB. Mostly empty.
     #[prost(string, tag = "7")]
     pub data: ::prost::alloc::string::String,
+    /// For KIND_NOTE: the advice in `line`.
+    #[prost(message, optional, boxed, tag = "8")]
+    pub fields: ::core::option::Option<::prost::alloc::boxed::Box<MessageFields>>,
 }
 /// Nested message and enum types in `LogLine`.
 pub mod log_line {
@@ -4415,7 +4474,7 @@ pub struct HistoryRequest {
     pub from_ms: u64,
 }
 /// An event in the history of a job.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct JobEvent {
     /// Milliseconds since 1970-01-01 UTC by the leader's clock.
     #[prost(uint64, tag = "1")]
@@ -4460,6 +4519,9 @@ pub struct JobEvent {
     /// For KIND_FAILED: the kind of the failure.
     #[prost(enumeration = "job_event::Cause", tag = "15")]
     pub cause: i32,
+    /// For a failed attempt or job: the advice in `detail`, and the place of the failure.
+    #[prost(message, optional, boxed, tag = "16")]
+    pub fields: ::core::option::Option<::prost::alloc::boxed::Box<MessageFields>>,
 }
 /// Nested message and enum types in `JobEvent`.
 pub mod job_event {

@@ -11,7 +11,7 @@ from typing import Mapping, Sequence
 
 Message = Sequence[Mapping[str, str]]
 
-# Has an entry for each variant of `Advice` in engine/src/error/advice.rs.
+# Has an entry for each variant of `Advice` in engine/src/error/advice.rs that names a setting.
 WORDS = {
     # Reading.
     "skip_bad_records": "skip_bad_records=N, in gm.local or gm.connect, skips up to N",
@@ -103,7 +103,6 @@ WORDS = {
     "use_fewer_threads": "fewer threads need less, as in gm.local(threads=2)",
     "raise_task_memory": "memory=... in gm.connect, up to the worker's --code-memory",
     "allow_network": "the sandbox denies the network: add network=True",
-    "deny_network": "network=True: this worker does not allow network access",
 }
 
 

@@ -6,11 +6,10 @@ all of them first.
 
 from __future__ import annotations
 
-from gristmill._client.advice import WORDS
 from gristmill._client.errors import JobError
 
 DOUBTS = ("convert_keys", "store_categories")
 
 
 def doubts_keys(error: JobError) -> bool:
-    return any(WORDS.get(name) in error.advice for name in DOUBTS)
+    return not error._advice_names.isdisjoint(DOUBTS)

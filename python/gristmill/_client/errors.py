@@ -41,11 +41,13 @@ class JobError(Exception):
         self.code = code
         """The exit code that the command line has for this failure."""
         self.path: str | None = None
-        """The file or folder that the error is about. None for other errors, and on a cluster."""
+        """The file or folder that the error is about, or None."""
         self.offset: int | None = None
-        """The byte of that file, after decompression, at which a record could not be read."""
+        """The byte of that file, after decompression, at which the job failed, or None."""
         self.advice: list[str] = []
         """The parts of the message that say which options would help."""
+        # The keys of `advice.WORDS` for these parts.
+        self._advice_names: set[str] = set()
         # See `UserError.caused_by`.
         self._caused_by = ""
         self._details: Any = None
@@ -223,6 +225,7 @@ def failure(report: Mapping[str, Any]) -> BaseException:
     error_class = KINDS.get(report["kind"], JobError)
     job_error = error_class(message, report["code"])
     job_error.advice = advice_in(report["worded"])
+    job_error._advice_names = {part["advice"] for part in report["worded"] if "advice" in part}
     if report.get("place"):
         job_error.path = report["place"]["path"]
         job_error.offset = report["place"]["offset"]

@@ -20,7 +20,6 @@ from gristmill._calls.function import Function
 from gristmill._calls.verdicts import drop_verdicts
 from gristmill._checkpoint import named_files
 from gristmill._client import attached, call_counts, checkpoints, tables
-from gristmill._client.advice import WORDS
 from gristmill._client.cluster import Cluster
 from gristmill._client.doubts import doubts_keys
 from gristmill._client.errors import DataError, JobError, TaskError
@@ -648,7 +647,7 @@ def stored_versions(last: Node, borrowed: dict[Node, ReadStored]) -> dict[str, i
 
 def is_accident(error: JobError) -> bool:
     """Whether the program has refused the result of a job whose tasks have all succeeded."""
-    return WORDS["allow_empty"] in error.advice or WORDS["allow_failures"] in error.advice
+    return not error._advice_names.isdisjoint(("allow_empty", "allow_failures"))
 
 
 def max_skipped(functions: list[Function]) -> int:

@@ -186,8 +186,8 @@ impl Apps {
     /// Denies access to another user's app, and records the denial in the audit log.
     fn refuse(&self, who: &Principal, action: &str, name: &str) -> Status {
         let message = format!("app {name} belongs to another user");
-        let next_step = "choose another name".to_string();
-        let why = ApiError::Refused { code: Code::Denied, message, next_step };
+        let next_step = "choose another name".into();
+        let why = ApiError::Refused { code: Code::Denied, message: message.into(), next_step };
         self.node.denied(who, action, name, &why);
         api_status(why)
     }

@@ -16,6 +16,7 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
 use gristmill_cluster::control::rights::{self, Caller, Denial, Needs, Principal};
 use gristmill_cluster::node::master::{ApiError, Code, MasterNode};
+use gristmill_engine::error::{Advice, Message};
 use tonic::Status;
 use tonic::service::Routes;
 
@@ -161,7 +162,7 @@ impl Guard {
             None => "this is a worker; use the address of a master",
         };
         let message = format!("there is no page {path}");
-        api_status(ApiError::Refused { code: Code::NotFound, message, next_step: next_step.into() })
+        api_status(ApiError::Refused { code: Code::NotFound, message: message.into(), next_step: next_step.into() })
     }
 
     /// Records a rejected call in the audit log.
@@ -187,7 +188,7 @@ impl Guard {
 fn bearer(headers: &HeaderMap) -> Result<Option<&str>, ApiError> {
     let malformed = |message: &str| ApiError::Refused {
         code: Code::Unauthenticated,
-        message: message.to_string(),
+        message: message.into(),
         next_step: "send one header 'authorization: Bearer TOKEN'".into(),
     };
 
@@ -232,16 +233,16 @@ fn denial_error(denial: Denial, identity: &PeerIdentity) -> ApiError {
         message = format!("{message}: {}", identity.lacks(required_roles));
     }
 
-    let (code, next_step) = match denial {
-        Denial::Unknown => (Code::Unauthenticated, "log in with `gristmill login`"),
-        Denial::Password => (Code::Denied, "change it with `gristmill passwd`"),
-        Denial::Right(..) => (Code::Denied, "ask an administrator for another role"),
+    let (code, next_step): (Code, Message) = match denial {
+        Denial::Unknown => (Code::Unauthenticated, Advice::LogIn.into()),
+        Denial::Password => (Code::Denied, Advice::ChangePassword.into()),
+        Denial::Right(..) => (Code::Denied, "ask an administrator for another role".into()),
         Denial::Nodes { .. } if identity.tls => {
-            (Code::Denied, "use a certificate with that role: see docs/guides/tls.md")
+            (Code::Denied, "use a certificate with that role: see docs/guides/tls.md".into())
         }
-        Denial::Nodes { .. } => (Code::Denied, "give all nodes the same --node-secret"),
+        Denial::Nodes { .. } => (Code::Denied, "give all nodes the same --node-secret".into()),
     };
-    ApiError::Refused { code, message, next_step: next_step.into() }
+    ApiError::Refused { code, message: message.into(), next_step }
 }
 
 /// The caller's address.
@@ -319,7 +320,7 @@ async fn authorize_and_run(guard: Guard, call: String, mut request: Request, nex
             // Record invalid tokens in the audit log. They fail before the rights check above, which records all other
             // rejections.
             if let ApiError::Refused { code: Code::Unauthenticated, message, .. } = &why
-                && *message != Denial::Unknown.to_string()
+                && message.as_str() != Denial::Unknown.to_string()
             {
                 guard.audit_rejection(&Caller::Nobody, &call, &from, &why);
             }

@@ -168,7 +168,7 @@ impl Reviewer {
         let reviewed = timeout(WITHIN, self.reviewed(digest, token)).await.unwrap_or_else(late);
         reviewed.map_err(|why| ApiError::Refused {
             code: Code::Unavailable,
-            message: format!("the Kubernetes API did not review the token: {why}"),
+            message: format!("the Kubernetes API did not review the token: {why}").into(),
             next_step: "try again, or log in with `gristmill login`".into(),
         })
     }

@@ -2,11 +2,14 @@
 //!
 //! Callers must know whether a failed request was refused, was never sent, or may have been carried out.
 
+use std::collections::HashMap;
 use std::error::Error as _;
 use std::future::Future;
+use std::ops::Range;
 use std::time::Duration;
 
 use axum::http::HeaderMap;
+use gristmill_engine::error::{Advice, Message, Place};
 use gristmill_proto::internal::v1::Leader;
 use gristmill_proto::prost::Message as _;
 use gristmill_raft::net::Error;
@@ -132,13 +135,37 @@ pub fn output_exists(status: &Status) -> bool {
 
 /// Splits a status into what failed and the suggested next step, which is empty if the error details have none. The
 /// full message also ends with the next step, for clients that do not read details, so that suffix is removed.
-pub(crate) fn message_and_next_step(status: &Status) -> (&str, String) {
-    let next_step = status.get_details_error_info().and_then(|mut info| info.metadata.remove("next_step"));
-    let message = status.message();
-    let next_step = next_step.unwrap_or_default();
+pub fn message_and_next_step(status: &Status) -> (Message, Message) {
+    let mut metadata = status.get_details_error_info().map(|info| info.metadata).unwrap_or_default();
+    let next_step = metadata.remove("next_step").unwrap_or_default();
     let suffix = format!("; {next_step}");
-    let message = message.strip_suffix(&suffix).unwrap_or(message);
-    (message, next_step)
+    let message = status.message().strip_suffix(&suffix).unwrap_or(status.message());
+
+    let advice = |key: &str| -> Vec<(Advice, Range<usize>)> {
+        metadata.get(key).and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
+    };
+    let place = Place { path: metadata.get("path").cloned(), ..Place::default() };
+    let message = Message::with_advice(message.into(), advice("advice")).at(place);
+    (message, Message::with_advice(next_step, advice("next_step_advice")))
+}
+
+/// The metadata of a refusal's error details: the reverse of [`message_and_next_step`].
+pub(crate) fn metadata_of(message: &Message, next_step: &Message) -> HashMap<String, String> {
+    let mut metadata = HashMap::new();
+    if !next_step.is_empty() {
+        metadata.insert("next_step".into(), next_step.to_string());
+    }
+    for (key, text) in [("advice", message), ("next_step_advice", next_step)] {
+        if !text.advice().is_empty() {
+            metadata.insert(key.into(), serde_json::json!(text.advice()).to_string());
+        }
+    }
+    if let Some(path) = message.place().and_then(|place| place.path.as_ref())
+        && path.len() <= gristmill_cluster::control::limits::NAME_BYTES
+    {
+        metadata.insert("path".into(), path.clone());
+    }
+    metadata
 }
 
 /// The status that a follower returns, with the leader's address if it is known.

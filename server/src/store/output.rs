@@ -10,6 +10,7 @@ use gristmill_cluster::node::with_retries;
 use gristmill_cluster::publish::{self, Content, Decision, Obstacle, Source};
 use gristmill_cluster::store::{Error, Kind, Name, Store};
 use gristmill_engine::error;
+use gristmill_engine::error::Message;
 use gristmill_engine::mem::digest::Digest;
 use gristmill_engine::output::PartSummary;
 use gristmill_engine::output::commit::{Manifest, PartEntry, SUCCESS, part_name};
@@ -123,7 +124,7 @@ impl<S: Store> Output<S> {
             Some(Obstacle::Foreign) => Err(error::Error::NotAnOutput(PathBuf::from(&self.url))),
             Some(other) => {
                 let (why, advice) = other.explained();
-                Err(error::Error::Usage(format!("output {} {why}; {advice}", self.url)))
+                Err(error::Error::Setting(Message::from(format!("output {} ", self.url)) + why + "; " + advice))
             }
         }
     }

@@ -13,6 +13,8 @@ pub mod report;
 
 use std::collections::{HashMap, VecDeque};
 
+use gristmill_cluster::control::message;
+use gristmill_engine::error::Message;
 use gristmill_proto::v1 as api;
 use gristmill_proto::v1::job_event::Kind;
 
@@ -75,7 +77,7 @@ pub struct Attempt {
     /// For a reduce attempt: milliseconds from its start until it had fetched all segments.
     pub fetched_after_ms: u64,
     /// Why the attempt failed or was lost.
-    pub detail: Box<str>,
+    pub detail: Message,
 }
 
 impl Attempt {
@@ -204,7 +206,7 @@ impl Trace {
             output_bytes: event.output_bytes,
             spilled_bytes: event.spilled_bytes,
             fetched_after_ms: event.fetched_after_ms,
-            detail: event.detail.as_str().into(),
+            detail: message::read(&event.detail, &event.fields),
             name: name.clone(),
         };
 

@@ -4,48 +4,21 @@ use gristmill_engine::error::{Advice, Message};
 
 use super::submit::Field;
 
-/// The beginnings of the API's next steps that name a command, and their words on a page.
-const COMMANDS: [(&str, &str); 12] = [
-    ("upload the files with `gristmill data put`", "upload the files, or look up their names on the Data page"),
-    ("see `gristmill jobs`", "see the Jobs page"),
-    ("see `gristmill job logs ", "see the job's Logs"),
-    ("see `gristmill run ", "check the app's flags"),
-    ("see `gristmill apps`", "choose another app, or run masters of a build that has it"),
-    ("see `gristmill workers`", "see the Workers page"),
-    ("see `gristmill worker pool ls`", "see the Workers page"),
-    ("drain it with `gristmill worker drain`", "click Drain on the Workers page"),
-    ("see `gristmill user ls`", "see the Users page"),
-    ("see `gristmill role ls`", "the Users page lists the roles"),
-    ("log in with `gristmill login`", "log in again"),
-    ("change it with `gristmill passwd`", "click your name to change it"),
-];
-
 /// A message or a note in the words of the pages. Its facts, which may quote a user's text, stay as they are.
-pub(crate) fn message(text: &str) -> String {
-    Message::read(text).worded(words_of)
-}
-
-/// The `next_step` of an error in the words of the pages.
-pub(crate) fn next_step(text: &str) -> String {
-    let text = message(text);
-    let mut steps = Vec::new();
-    for step in text.split("; ") {
-        let command = COMMANDS.iter().find(|(beginning, _)| step.starts_with(beginning));
-        steps.push(command.map_or(step, |(_, words)| words));
-    }
-    steps.join("; ")
+pub(crate) fn worded(message: &Message) -> String {
+    message.worded(words_of).into()
 }
 
 /// An error and its `next_step` as one line in the words of the pages.
-pub(crate) fn line(facts: &str, step: &str) -> String {
-    let facts = message(facts);
-    if step.is_empty() { facts } else { format!("{facts}; {}", next_step(step)) }
+pub(crate) fn line(message: &Message, next_step: &Message) -> String {
+    let message = worded(message);
+    if next_step.is_empty() { message } else { format!("{message}; {}", worded(next_step)) }
 }
 
-fn words_of(advice: Advice) -> String {
+fn words_of(advice: Advice) -> Option<String> {
     use Field::{AllowEmpty, BadRecords, Compress, Encoding, Flags, Format, Overwrite};
 
-    match advice {
+    Some(match advice {
         Advice::SkipBadRecords => format!("{BadRecords} in the form lets a job skip some"),
         Advice::CorrectOrSkip => format!("correct the record or the app, or set {BadRecords} in the form"),
         Advice::NameEncoding => format!("if all inputs have another encoding, set {Encoding} in the form"),
@@ -76,10 +49,21 @@ fn words_of(advice: Advice) -> String {
         Advice::UseSnappy => format!("set {Compress} to zstd or gzip, or leave it unset for Snappy"),
 
         Advice::RaiseTaskMemory => format!("--task-memory in the form's {Flags}, up to the worker's limit"),
-        Advice::DenyNetwork => advice.to_string(),
+
+        Advice::UploadFiles => "upload the files, or look up their names on the Data page".into(),
+        Advice::SeeJobs => "see the Jobs page".into(),
+        Advice::SeeLogs => "see the job's Logs".into(),
+        Advice::SeeAppHelp => "check the app's flags".into(),
+        Advice::SeeApps => "choose another app, or run masters of a build that has it".into(),
+        Advice::SeeWorkers | Advice::SeePools => "see the Workers page".into(),
+        Advice::DrainWorker => "click Drain on the Workers page".into(),
+        Advice::SeeUsers => "see the Users page".into(),
+        Advice::SeeRoles => "the Users page lists the roles".into(),
+        Advice::LogIn => "log in again".into(),
+        Advice::ChangePassword => "click your name to change it".into(),
 
         // No page has a control for the others, such as the choices for a table.
         _ if advice.text().contains("--") => format!("on the command line, {advice}"),
-        _ => advice.to_string(),
-    }
+        _ => return None,
+    })
 }

@@ -105,12 +105,15 @@ async fn exception(visit: &Visit, job: &api::JobStatus) -> Option<Exception> {
     }
 
     let error = job.error.as_ref().filter(|error| error.reason() == api::job_error::Reason::TaskFailed)?;
+    let attempt = error.fields.as_ref()?.attempt.as_ref()?;
     let read = async {
         let request = visit.call.request(api::LogsRequest { job: job.id.clone(), ..Default::default() });
         let mut lines = visit.jobs().logs(request).await.ok()?.into_inner();
         let mut exception = Exception::default();
         while let Some(line) = lines.message().await.ok()? {
-            exception.read(line, &error.message);
+            if line.attempt == *attempt {
+                exception.read(line);
+            }
         }
         Some(exception)
     };

@@ -101,7 +101,7 @@ enum Event {
 impl Event {
     fn trouble(status: &Status) -> Self {
         let (message, _next_step) = message_and_next_step(status);
-        Self::Trouble(advice::message(message))
+        Self::Trouble(advice::worded(&message))
     }
 
     fn encode(self) -> Bytes {

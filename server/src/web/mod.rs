@@ -213,7 +213,7 @@ fn refused(status: &Status, page_name: &str, visitor: &Visitor) -> Response {
         _ => "The request failed",
     };
 
-    let sections = vec![("refused", trouble(title, &advice::message(message), &advice::next_step(&next_step)))];
+    let sections = vec![("refused", trouble(title, &advice::worded(&message), &advice::worded(&next_step)))];
     let mut response = document(&Page::fixed(title, Page::NO_TAB, sections), visitor);
     *response.status_mut() = http::code(status);
     response

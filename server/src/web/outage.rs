@@ -73,7 +73,8 @@ impl Outage {
         let all = answering + self.silent.len();
         api_status(ApiError::Refused {
             code: Kind::Unavailable,
-            message: format!("no majority: this master reaches only {answering} of {all} masters, itself included"),
+            message: format!("no majority: this master reaches only {answering} of {all} masters, itself included")
+                .into(),
             next_step: "start the missing masters, or open this page at another one".into(),
         })
     }

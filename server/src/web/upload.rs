@@ -9,35 +9,21 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::time::timeout;
 use tokio_stream::StreamExt as _;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::data::file_route;
 use super::session::Visit;
 use super::{forwarded, query, submit};
 use crate::api::http;
+use crate::net::grpc_status::message_and_next_step;
 use crate::net::listener::bounds;
 use crate::ui::advice;
-
-/// Maximum size of an error of the API that is worded, in bytes.
-const MAX_ERROR_BYTES: usize = 64 << 10;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Upload {
     name: String,
     overwrite: bool,
-}
-
-#[derive(Deserialize)]
-struct Refused {
-    error: ApiError,
-}
-
-#[derive(Deserialize)]
-struct ApiError {
-    code: String,
-    message: String,
-    next_step: String,
 }
 
 /// Handles uploaded files, either for the store or as part of an app.
@@ -61,21 +47,20 @@ pub(super) async fn put(visit: Visit, parts: &[&str], request: Request) -> Resul
     if answer.status().is_success() {
         return Ok(answer);
     }
-    Ok(word_error(answer).await)
+    Ok(word_error(&answer))
 }
 
 /// Rewrites an error of the API, whose advice is meant for the command line.
-async fn word_error(answer: Response) -> Response {
-    let status = answer.status();
-    let body = axum::body::to_bytes(answer.into_body(), MAX_ERROR_BYTES).await.unwrap_or_default();
-    let Ok(Refused { error }) = serde_json::from_slice(&body) else { return status.into_response() };
+fn word_error(answer: &Response) -> Response {
+    let Some(status) = answer.extensions().get::<Status>() else { return answer.status().into_response() };
+    let (problem, next_step) = message_and_next_step(status);
 
-    let message = match error.code.as_str() {
+    let message = match status.code() {
         // The page has asked about the files that existed when the upload began.
-        "AlreadyExists" => "a file or folder has this name".into(),
-        _ => advice::line(&error.message, &error.next_step),
+        Code::AlreadyExists => "a file or folder has this name".into(),
+        _ => advice::line(&problem, &next_step),
     };
-    (status, http::json_of(&json!({"error": {"message": message}}))).into_response()
+    (answer.status(), http::json_of(&json!({"error": {"message": message}}))).into_response()
 }
 
 /// Reads an uploaded file of an app into memory. Times out if no data arrives for a while, because other uploads are

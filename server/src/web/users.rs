@@ -101,8 +101,9 @@ async fn add(visit: &Visit, form: &Fields) -> Result<Response, Status> {
         Code::AlreadyExists | Code::InvalidArgument => false,
         _ => return Err(status),
     };
+    let (problem, _next_step) = message_and_next_step(&status);
     // The advice about inheriting names a flag. The page has a checkbox instead.
-    let reason = if would_inherit { message_and_next_step(&status).0 } else { status.message() };
+    let reason = if would_inherit { problem.as_str() } else { status.message() };
 
     let refused = RefusedUser { name: &form.name, role: &form.role, reason, would_inherit };
     let mut response = render(visit, Some(&refused)).await?;

@@ -71,7 +71,7 @@ impl User {
 
                 match served.await {
                     Err(e @ ApiError::Refused { code: Code::Unavailable | Code::Unknown, .. }) => Err(e),
-                    Err(ApiError::Refused { code, message, .. }) => Ok(Err((code, message))),
+                    Err(ApiError::Refused { code, message, .. }) => Ok(Err((code, String::from(message)))),
                     answer => answer.map(Ok),
                 }
             }

@@ -33,7 +33,7 @@ pub(super) trait Request: Message + Clone + Debug + 'static {
 pub(super) fn guard(call: &str, caller: &Caller) -> Result<(), ApiError> {
     let needs = rights::needs(&format!("gristmill.v1.{call}")).ok_or_else(|| "the call is not listed".to_string());
     let decided = needs.and_then(|needs| rights::decide(caller, needs).map_err(|denial| denial.to_string()));
-    decided.map_err(|message| ApiError::Refused { code: Code::Denied, message, next_step: String::new() })
+    decided.map_err(|message| ApiError::Refused { code: Code::Denied, message: message.into(), next_step: "".into() })
 }
 
 macro_rules! requests {

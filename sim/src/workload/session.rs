@@ -225,11 +225,11 @@ impl User {
                 self.hint = machine.map(|master| master.node);
                 Err(Failed::Again)
             }
-            Err(ApiError::Refused { code: Code::Limit, message, .. }) => Err(Failed::Full(message)),
+            Err(ApiError::Refused { code: Code::Limit, message, .. }) => Err(Failed::Full(message.into())),
             // Retry after `Denied` too, because a demoted user gets its rights back later.
             Err(ApiError::Refused { code: Code::Unavailable | Code::Denied, .. }) => Err(Failed::Again),
             Err(ApiError::Refused { code: Code::Unknown, .. }) => Err(Failed::Unknown),
-            Err(ApiError::Refused { code, message, .. }) => Err(Failed::Never(code, message)),
+            Err(ApiError::Refused { code, message, .. }) => Err(Failed::Never(code, message.into())),
         }
     }
 

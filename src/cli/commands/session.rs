@@ -176,9 +176,7 @@ impl Session {
         message["figures"] = figures.lines().into();
         message["has_failed_calls"] = figures.functions().iter().any(|function| function.failed > 0).into();
 
-        let notes = observer.take_notes();
-        message["worded_notes"] = notes.iter().map(|note| json!(Message::read(note))).collect();
-        message["notes"] = notes.into();
+        message["worded_notes"] = json!(observer.take_notes());
         let warnings = std::mem::take(&mut *lock(&observer.warnings));
         message["warnings"] = warnings.into();
         self.send(&message);
@@ -233,7 +231,7 @@ fn run(
     Ok(json!({
         "counters": report.counters, "bad_records": report.bad_records, "steps": report.steps,
         "records": report.output_records,
-        "worded_notes": Vec::from_iter(notes.iter().map(|note| Message::read(note))), "notes": notes,
+        "worded_notes": Vec::from_iter(notes.iter().map(Message::from)),
         "heaviest": heaviest, "bad_list": job.bad_records(),
     }))
 }

@@ -47,6 +47,9 @@ pub(crate) enum Failure {
     /// The folder to read is not a complete output, or a file could not be transferred.
     #[error("{0}")]
     Output(String),
+    /// A table refuses a change.
+    #[error("{0}")]
+    Table(#[source] Message),
     /// A node's Raft folder is damaged or cannot be read.
     #[cfg(feature = "cluster")]
     #[error(transparent)]
@@ -66,15 +69,15 @@ pub(crate) enum Failure {
     /// A cluster refused a job.
     #[cfg(feature = "cluster")]
     #[error("the request was refused: {1}")]
-    Refused(crate::client::ErrorKind, String),
+    Refused(crate::client::ErrorKind, #[source] Message),
     /// Kubernetes was not found, or refused a request.
     #[cfg(feature = "kubernetes")]
     #[error("{0}")]
     Kubernetes(String),
     /// A job on a cluster did not complete.
     #[cfg(feature = "cluster")]
-    #[error("{message}{}{next_step}", if next_step.is_empty() { "" } else { "; " })]
-    Job { message: String, next_step: String },
+    #[error("{0}")]
+    Job(#[source] Message),
     /// A signal interrupted the job. `begun` is set if part of the result was already written to standard output.
     #[error("interrupted; {}", if *begun { "the result on standard output is incomplete" } else { "nothing was written" })]
     Interrupted { begun: bool },
@@ -136,7 +139,7 @@ impl Failure {
             Self::Engine(e) => engine_code(e),
             Self::Arguments(e) => u8::try_from(e.exit_code()).unwrap_or(2),
             Self::Usage(_) => 2,
-            Self::File { .. } | Self::Output(_) | Self::System(..) | Self::Bug(_) => 1,
+            Self::File { .. } | Self::Output(_) | Self::Table(_) | Self::System(..) | Self::Bug(_) => 1,
             #[cfg(feature = "cluster")]
             Self::Node(_) | Self::Admin(_) | Self::Boot(_) | Self::Cluster(_) => 1,
             #[cfg(feature = "kubernetes")]
@@ -148,7 +151,7 @@ impl Failure {
             #[cfg(feature = "cluster")]
             Self::Detached(_) => 130,
             #[cfg(feature = "cluster")]
-            Self::Job { .. } => 3,
+            Self::Job(_) => 3,
             #[cfg(any(feature = "cluster", feature = "scripts"))]
             Self::Reported(code) => *code,
         }
@@ -175,12 +178,11 @@ impl Failure {
             (_, 5) => "output_exists",
             _ => "",
         };
-        let line = self.line();
-        let place = if let Self::Engine(e) = self { e.place() } else { None };
-        let worded = Message::read(&line);
+        let message = self.message();
         let invalid = if let Self::Arguments(e) = self { invalid_value(e) } else { None };
         serde_json::json!({
-            "error": line, "code": self.code(), "kind": kind, "place": place, "worded": worded, "invalid": invalid,
+            "error": message.as_str(), "code": self.code(), "kind": kind, "place": message.place(), "worded": message,
+            "invalid": invalid,
         })
     }
 
@@ -195,25 +197,31 @@ impl Failure {
 
     /// The error in one line, with the causes that its text does not already contain.
     pub(crate) fn line(&self) -> String {
+        self.message().into()
+    }
+
+    /// Like [`Failure::line`], with its advice and its place.
+    pub(crate) fn message(&self) -> Message {
         match self {
-            Self::Arguments(e) => return usage_line(&e.render().to_string()),
-            Self::Engine(Error::Read { source, .. }) => {
+            Self::Arguments(e) => return usage_line(&e.render().to_string()).into(),
+            Self::Engine(error @ Error::Read { source, .. }) => {
                 // A codec error already includes the file name, the position and advice, so use it as it is.
                 if let Some(e) = source.get_ref().and_then(|e| e.downcast_ref::<codec::Error>()) {
-                    return one_line(&e.to_string());
+                    let place = error.message().place().cloned().unwrap_or_default();
+                    return Message::of(e).map_text(one_line).at(place);
                 }
             }
             _ => {}
         }
 
-        let mut text = if let Self::Engine(e) = self { e.for_command_line() } else { self.to_string() };
+        let mut message = if let Self::Engine(e) = self { e.message() } else { Message::of(self) };
         for cause in self.causes() {
             let cause = cause.to_string();
-            if !text.contains(&cause) {
-                text = format!("{text}: {cause}");
+            if !message.contains(&cause) {
+                message = message + ": " + cause;
             }
         }
-        one_line(&text)
+        message.map_text(one_line)
     }
 }
 
@@ -223,13 +231,13 @@ impl From<crate::client::Error> for Failure {
         use crate::client::ErrorKind::Settings;
         use crate::client::error::Cause;
         let kind = error.kind();
-        let message = error.to_string();
+        let message = error.message();
         match error.cause {
-            Cause::Text(_) if kind == Settings => Self::Usage(message),
-            Cause::Text(_) => Self::Cluster(message),
+            Cause::Text(_) if kind == Settings => Self::Usage(message.into()),
+            Cause::Text(_) => Self::Cluster(message.into()),
             Cause::Call(outcome) => Self::Cluster(outcome.to_string()),
             Cause::File { action, path, source } => Self::File { action, path, source },
-            Cause::Job(_) => Self::Job { message, next_step: String::new() },
+            Cause::Job(_) => Self::Job(message),
         }
     }
 }
@@ -246,7 +254,7 @@ fn request_error(why: &str) -> String {
 
 fn engine_code(error: &Error) -> u8 {
     match error {
-        Error::Usage(_) => 2,
+        Error::Usage(_) | Error::Setting(_) => 2,
         Error::Input(
             input::Error::Pattern { .. }
             | input::Error::PatternNotUtf8 { .. }

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, ThreadId};
 use std::time::Duration;
 
+use gristmill_cluster::control::message::job_error;
 use gristmill_cluster::control::passes;
 use gristmill_engine::job::{Phase, Report};
 use gristmill_engine::steps::{Graph, Progress};
@@ -269,7 +270,7 @@ impl Served {
             }
             Err(failure) => {
                 status.state = api::JobState::Failed.into();
-                status.error = Some(api::JobError { message: failure.line(), ..Default::default() });
+                status.error = Some(job_error(api::job_error::Reason::Unspecified, failure.message(), ""));
             }
         }
 

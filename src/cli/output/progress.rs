@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use gristmill_engine::error::Message;
 use gristmill_engine::job::{LiveCounters, Observer, Phase};
 use gristmill_engine::stats::functions::Figures;
 use gristmill_engine::sync::lock;
@@ -42,7 +43,7 @@ pub(crate) struct ProgressObserver {
     /// For each reduce task of the current phase: the fraction of its input with which its user code has finished.
     reduced: Mutex<BTreeMap<String, f64>>,
     begun: Mutex<Vec<(Phase, Instant)>>,
-    notes: Mutex<Vec<String>>,
+    notes: Mutex<Vec<Message>>,
     /// The data of the warnings that have not been forwarded yet.
     pub(crate) warnings: Mutex<Vec<String>>,
     /// For each failed task: the number of its earlier attempts, and the data of its last exception.
@@ -103,12 +104,16 @@ impl Observer for ProgressObserver {
     }
 
     fn note(&self, message: &str) {
+        self.advise(&message.into());
+    }
+
+    fn advise(&self, message: &Message) {
         let mut notes = lock(&self.notes);
         // In a job with steps, skip duplicates: each step may repeat the notes of the previous one.
         let has_steps = !lock(&self.step).is_empty();
         let is_repeated = has_steps && notes.iter().any(|note| note == message);
         if !is_repeated {
-            notes.push(message.into());
+            notes.push(message.clone());
         }
     }
 
@@ -147,7 +152,7 @@ impl Observer for ProgressObserver {
         let Some(program) = &self.program else { return };
         let line = format!("{}{task}: {line}", lock(&self.step));
         if self.has_bar.load(Ordering::Relaxed) {
-            lock(&self.notes).push(line);
+            lock(&self.notes).push(line.into());
         } else {
             say(&format!("{program}: {line}"));
         }
@@ -214,7 +219,7 @@ impl ProgressObserver {
     }
 
     /// Takes the notes that are not printed yet.
-    pub(crate) fn take_notes(&self) -> Vec<String> {
+    pub(crate) fn take_notes(&self) -> Vec<Message> {
         std::mem::take(&mut lock(&self.notes))
     }
 

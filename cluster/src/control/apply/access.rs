@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use gristmill_engine::error::Advice;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::refused::Code;
 use gristmill_proto::internal::v1::reply::Outcome;
@@ -237,7 +238,7 @@ impl Access {
     /// Checks that a role exists and that the caller has all its rights, since nobody can grant rights that they lack.
     fn check_may_grant(&self, cx: &ApplyContext, role: &str) -> Decision<()> {
         if !role.is_empty() && !self.has_role(role) {
-            return Err(refused(Code::NotFound, format!("role {role:?} does not exist"), "see `gristmill role ls`"));
+            return Err(refused(Code::NotFound, format!("role {role:?} does not exist"), Advice::SeeRoles));
         }
         self.check_has(cx, self.rights_of(role))
     }
@@ -320,7 +321,7 @@ impl Access {
     pub(super) fn remove_role(&mut self, cx: &ApplyContext, name: &str) -> Decision<Outcome> {
         if !self.roles.contains_key(name) {
             let message = format!("role {name:?} does not exist or is built in");
-            return Err(refused(Code::NotFound, message, "see `gristmill role ls`"));
+            return Err(refused(Code::NotFound, message, Advice::SeeRoles));
         }
 
         self.check_takes(cx, name)?;

@@ -16,6 +16,7 @@ use crate::control::ids::Digest;
 use crate::control::job::{Job, JobState};
 use crate::control::jobs::Jobs;
 use crate::control::limits;
+use crate::control::message::{job_error, replicated};
 use crate::control::refusal::{Decision, no_job, refused};
 use crate::control::task::truncate;
 
@@ -38,7 +39,7 @@ impl Jobs {
         let cancelled_by = format!("cancelled by {}", cx.principal);
         let reason = truncate(cancel.reason, limits::NEXT_STEP_BYTES);
         let message = if reason.is_empty() { cancelled_by } else { format!("{cancelled_by}: {reason}") };
-        let error = JobError { reason: Reason::Cancelled.into(), message, next_step: String::new() };
+        let error = job_error(Reason::Cancelled, message, "");
         self.end(cx, id, JobState::Cancelled, Some(error));
         Ok(ACCEPTED)
     }
@@ -88,7 +89,7 @@ impl Jobs {
         let job = self.get_mut(id)?;
         job.set_state(state);
         job.ended_ms = cx.now_ms;
-        job.error = error.map(|error| Arc::new(bounded(error)));
+        job.error = error.map(|error| Arc::new(bounded(cx.level, error)));
         if state == JobState::Completed && job.spec.then.is_some() {
             job.next = cx.index;
         }
@@ -146,8 +147,10 @@ impl Jobs {
     }
 }
 
-fn bounded(error: JobError) -> JobError {
-    let JobError { reason, message, next_step } = error;
-    let message = truncate(message, limits::ERROR_BYTES);
-    JobError { reason, message, next_step: truncate(next_step, limits::NEXT_STEP_BYTES) }
+fn bounded(level: u32, error: JobError) -> JobError {
+    let message = truncate(error.message, limits::ERROR_BYTES);
+    let next_step = truncate(error.next_step, limits::NEXT_STEP_BYTES);
+    let fields = replicated(level, &message, error.fields);
+    let next_step_fields = replicated(level, &next_step, error.next_step_fields);
+    JobError { reason: error.reason, message, next_step, fields, next_step_fields }
 }

@@ -4,15 +4,17 @@
 
 use std::sync::Arc;
 
+use gristmill_engine::error::{Advice, Message};
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::refused::Code;
 use gristmill_proto::internal::v1::reply::Outcome;
-use gristmill_proto::v1::{JobError, JobSpec, JobStatus, job_error::Reason};
+use gristmill_proto::v1::{JobSpec, JobStatus, job_error::Reason};
 
 use super::{ACCEPTED, ALREADY, ApplyContext, Change};
 use crate::control::ids::job_name;
 use crate::control::job::{Job, JobState};
 use crate::control::jobs::Jobs;
+use crate::control::message::{job_error, of_job_error};
 use crate::control::refusal::{Decision, no_job, refused};
 use crate::control::spec;
 
@@ -46,7 +48,7 @@ impl Jobs {
 
         let principal = parent.principal.clone();
         if let Err((reason, wire::Refused { message, next_step, .. })) = self.check_pass(&pass, &spec) {
-            let error = JobError { reason: reason.into(), message: format!("{}: {message}", pass.label), next_step };
+            let error = job_error(reason, format!("{}: {message}", pass.label), next_step);
             self.end(cx, id, JobState::Failed, Some(error));
             return Ok(ACCEPTED);
         }
@@ -112,13 +114,15 @@ impl Jobs {
         if job.state == JobState::Failed
             && let Some(error) = &mut error
         {
-            error.message = format!("{}: {}", pass.label, error.message);
+            let (message, mut next_step) = of_job_error(error);
             // These errors normally advise debugging the task or skipping bad records. That advice does not apply to a
             // pass, so replace it.
             if matches!(error.reason(), Reason::TaskFailed | Reason::BadRecord) {
                 let logs = format!("see `gristmill job logs {}`", job_name(cx.cluster, pass.parent));
-                error.next_step = format!("correct the cause and retry the job; {logs}");
+                let retry = Message::from("correct the cause and ") + Advice::RetryJob;
+                next_step = retry + "; " + Advice::SeeLogs.with_text(logs);
             }
+            *error = job_error(error.reason(), Message::from(format!("{}: ", pass.label)) + message, next_step);
         }
         self.end(cx, pass.parent, job.state, error);
     }

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use gristmill_engine::error::Advice;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::refused::Code;
 use gristmill_proto::internal::v1::reply::Outcome;
@@ -48,7 +49,7 @@ impl Access {
 
         if !session.role.is_empty() && !self.has_role(&session.role) {
             let message = format!("role {:?} does not exist", session.role);
-            return Err(refused(Code::NotFound, message, "see `gristmill role ls`"));
+            return Err(refused(Code::NotFound, message, Advice::SeeRoles));
         }
 
         let now_ms = cx.now_ms;

@@ -9,6 +9,7 @@ use super::{ACCEPTED, ALREADY, ApplyContext, Change};
 use crate::control::ids::TaskId;
 use crate::control::job::{Job, JobState};
 use crate::control::jobs::Jobs;
+use crate::control::message::job_error;
 use crate::control::refusal::{Decision, no_job, refused};
 
 impl Jobs {
@@ -69,5 +70,5 @@ impl Job {
 
 fn broken(why: &str, next_step: &str) -> JobError {
     let message = format!("the stream cannot go on: {why}");
-    JobError { reason: Reason::TaskFailed.into(), message, next_step: next_step.into() }
+    job_error(Reason::TaskFailed, message, next_step)
 }

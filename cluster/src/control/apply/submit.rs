@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use gristmill_engine::error::Advice;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::refused::Code;
 use gristmill_proto::internal::v1::reply::Outcome;
@@ -121,7 +122,7 @@ impl Workers {
                 } else {
                     "start a worker that has the app and these capabilities, or require others"
                 };
-                return Err(refused(Code::Unavailable, message, advice));
+                return Err(refused(Code::Unavailable, message, Advice::StartWorker.with_text(advice)));
             };
             app.build = build;
         }

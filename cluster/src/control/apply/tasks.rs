@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use gristmill_engine::error::Advice;
+use gristmill_engine::error::{Advice, Message, Place as FailurePlace};
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::failure::Cause;
 use gristmill_proto::internal::v1::reply::Outcome;
@@ -17,9 +17,9 @@ use super::{ApplyContext, Change};
 use crate::control::ids::{AttemptId, Stage, TaskId, job_name, tag};
 use crate::control::job::{Job, JobState};
 use crate::control::jobs::Jobs;
-use crate::control::limits;
 use crate::control::task::{self, AttemptInfo, Failed, Place};
 use crate::control::workers::Workers;
+use crate::control::{history, limits, message};
 use wire::Verdict;
 use wire::incident::Kind as Incident;
 
@@ -224,7 +224,8 @@ impl Job {
             return Err(Verdict::Repeated);
         }
 
-        let failure = task::bounded(failure);
+        let mut failure = task::bounded(failure);
+        failure.fields = message::replicated(cx.level, &failure.message, failure.fields);
         let cause = failure.cause();
         let charged = matches!(cause, Cause::App | Cause::Record | Cause::Limit) && !record.is_done();
         let bad_record = match cause {
@@ -243,14 +244,18 @@ impl Job {
             _ => None,
         };
         let error = match reason {
-            Some(reason) if !record.is_done() => Some(explain(&name, id, reason, record.failed.len(), &failure)),
+            Some(reason) if !record.is_done() => {
+                Some(explain(&name, id, attempt, reason, record.failed.len(), &failure))
+            }
             _ => None,
         };
 
         let detail = failure.message.clone();
+        // Only the history needs the fields, and they would make the records of a snapshot too large.
+        let fields = failure.fields.take();
         let cause = failure.cause;
         record.failure = Some(Arc::new(failure));
-        self.add_incident(wire::Incident { detail, cause, ..incident(Incident::Failed, id, attempt, &info) });
+        self.add_incident(wire::Incident { detail, fields, cause, ..incident(Incident::Failed, id, attempt, &info) });
         Ok(error)
     }
 
@@ -366,7 +371,14 @@ fn incident(kind: Incident, task: TaskId, attempt: AttemptId, info: &AttemptInfo
     }
 }
 
-fn explain(job: &str, task: TaskId, reason: Reason, attempts: usize, failure: &wire::Failure) -> JobError {
+fn explain(
+    job: &str,
+    task: TaskId,
+    attempt: AttemptId,
+    reason: Reason,
+    attempts: usize,
+    failure: &wire::Failure,
+) -> JobError {
     let stage = match task.stage {
         Stage::Survey => "survey".to_string(),
         Stage::Map => format!("map {}", task.partition),
@@ -375,17 +387,27 @@ fn explain(job: &str, task: TaskId, reason: Reason, attempts: usize, failure: &w
     let (summary, next_step) = match reason {
         Reason::BadRecord => (
             format!("{stage} fails at a bad record in {} at byte {} on every worker", failure.input, failure.offset),
-            Advice::CorrectOrSkip.to_string(),
+            Message::from(Advice::CorrectOrSkip),
         ),
-        Reason::Input => (format!("{stage} cannot read its input as planned"), "submit the job again".to_string()),
+        Reason::Input => (format!("{stage} cannot read its input as planned"), "submit the job again".into()),
         _ => {
             let kind = if task.stage == Stage::Map { "map" } else { "reduce" };
             let command = format!("gristmill debug-task {job} {kind} {}", task.partition);
             (
                 format!("{stage} failed (attempts: {attempts}), last error"),
-                format!("correct the cause and retry the job; to repeat this task on one machine: {command}"),
+                Message::from("correct the cause and ")
+                    + Advice::RetryJob
+                    + "; to repeat this task on one machine: "
+                    + command,
             )
         }
     };
-    JobError { reason: reason.into(), message: format!("{summary}: {}", failure.message), next_step }
+
+    let place = FailurePlace {
+        task: Some(history::task_name(task.stage, task.partition)),
+        attempt: Some(history::attempt_name(attempt)),
+        ..FailurePlace::default()
+    };
+    let last_error = message::read(&failure.message, &failure.fields);
+    message::job_error(reason, Message::from(summary).at(place) + ": " + last_error, next_step)
 }

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use gristmill_engine::error::Advice;
 use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::refused::Code;
@@ -198,5 +199,5 @@ fn check(info: &wire::Register) -> Decision<()> {
 }
 
 fn no_worker(incarnation: u64) -> wire::Refused {
-    refused(Code::NotFound, format!("worker {incarnation} is not registered"), "see `gristmill workers`")
+    refused(Code::NotFound, format!("worker {incarnation} is not registered"), Advice::SeeWorkers)
 }

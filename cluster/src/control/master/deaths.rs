@@ -23,6 +23,7 @@ use super::scheduler::Scheduler;
 use crate::control::history::task_name;
 use crate::control::ids::{AttemptId, TaskId};
 use crate::control::limits::FAILURES;
+use crate::control::message::job_error;
 use crate::control::state::State;
 
 /// Blame score for one death. A container crash scores higher than a worker that just stops polling (`SILENCE`), whose
@@ -165,7 +166,7 @@ impl Blamer<'_> {
             let name = task_name(task.stage, task.partition);
             let message = format!("{name} keeps killing its workers: {count} have died under it, last {worker}: {why}");
             let next_step = "give the workers more memory or disk, or fewer slots, or the job smaller tasks".into();
-            let error = JobError { reason: Reason::TaskFailed.into(), message, next_step };
+            let error = job_error(Reason::TaskFailed, message, next_step);
             self.departures.killers.insert(attempt, (task.job, error));
         }
     }

@@ -18,6 +18,7 @@ use crate::control::commit::Publication;
 use crate::control::ids::Digest;
 use crate::control::job::{Job, JobState};
 use crate::control::limits;
+use crate::control::message::job_error;
 use crate::control::state::State;
 
 /// Maximum number of times that a retry delay is doubled.
@@ -207,9 +208,7 @@ impl Lifecycle {
 fn check_plan(plan: &Plan, phase: Phase) -> Result<(), JobError> {
     let maps = plan.maps.len();
     let reduces = plan.reduces;
-    let error = |reason: Reason, message: String, next_step: &str| {
-        Err(JobError { reason: reason.into(), message, next_step: next_step.into() })
-    };
+    let error = |reason: Reason, message: String, next_step: &str| Err(job_error(reason, message, next_step));
     if reduces == 0 && phase != Phase::Unspecified {
         return error(Reason::Arguments, "a map-only job cannot be split into phases".into(), "leave --phase out");
     }
@@ -300,7 +299,7 @@ impl Operations<'_> {
             let message = format!("retried for {} minutes: {why}", outage.as_secs() / 60);
             let next_step = "correct the cause, then retry the job".to_string();
             let reason = if unpublishable { Reason::Output } else { Reason::Input };
-            let error = JobError { reason: reason.into(), message, next_step };
+            let error = job_error(reason, message, next_step);
             self.set_fatal(job, Fatal { error, unpublishable });
         }
     }

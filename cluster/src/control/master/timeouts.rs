@@ -10,6 +10,7 @@ use super::outbox::{Outbox, Proposal};
 use super::pool::Notices;
 use super::scheduler::Scheduler;
 use super::{Config, Now};
+use crate::control::message::job_error;
 use crate::control::state::State;
 
 /// Finds the jobs that have waited too long.
@@ -32,7 +33,7 @@ impl Watchdog<'_> {
         if self.now.mono >= read_at + self.config.outage {
             let message = format!("nobody has read the stream for {} minutes", self.config.outage.as_secs() / 60);
             let next_step = "keep its reader running and connected, or store the result before you read it".into();
-            return Err(JobError { reason: Reason::Output.into(), message, next_step });
+            return Err(job_error(Reason::Output, message, next_step));
         }
         Ok(())
     }
@@ -76,7 +77,7 @@ impl Watchdog<'_> {
             app.build, app.name, self.config.unserved
         );
         let next_step = "start workers that have it, or retry the job with an available build".to_string();
-        Err(JobError { reason: Reason::NoWorker.into(), message, next_step })
+        Err(job_error(Reason::NoWorker, message, next_step))
     }
 
     /// Whether a worker could start tasks of a job, or a draining one still finishes some.

@@ -81,7 +81,9 @@ fn app(app: api::App) -> api::App {
 fn error(error: api::JobError) -> api::JobError {
     let message = match error.reason() {
         // The error of a pass begins with the name of its step instead.
-        Reason::NoWorker if error.message.starts_with("no worker ") => return error,
+        Reason::NoWorker if error.message.starts_with("no worker ") => {
+            return api::JobError { fields: None, next_step_fields: None, ..error };
+        }
         Reason::NoWorker => "no worker offers what the job needs",
         Reason::TaskFailed => "a task failed",
         Reason::BadRecord => "the input has a bad record",
@@ -92,7 +94,7 @@ fn error(error: api::JobError) -> api::JobError {
         Reason::Unspecified => "the job failed",
     };
     let next_step = "the full message needs the right data.read.any".into();
-    api::JobError { reason: error.reason, message: message.into(), next_step }
+    api::JobError { reason: error.reason, message: message.into(), next_step, fields: None, next_step_fields: None }
 }
 
 /// Cuts the reason off "cancelled by USER: REASON".
@@ -206,6 +208,7 @@ pub(super) fn event(event: api::JobEvent) -> api::JobEvent {
     api::JobEvent {
         what,
         detail,
+        fields: None,
         time_ms: event.time_ms,
         kind: event.kind,
         cause: event.cause,

@@ -43,7 +43,7 @@ impl<E: MasterEnv> Operations<E> {
             Accident::CallsFailed { .. } => Reason::TaskFailed,
             _ => Reason::Input,
         };
-        Err(never(reason, accident.message().to_string(), ""))
+        Err(never(reason, accident.message(), ""))
     }
 
     async fn replaces_rows(&self, job: &Job, written: u64) -> Result<bool, EffectError> {

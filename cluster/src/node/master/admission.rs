@@ -1,6 +1,7 @@
 //! Checks a job against the store before it is accepted, to reject jobs that are certain to fail. Planning and
 //! publishing check again, because the store may change.
 
+use gristmill_engine::error::{Advice, Message, Place};
 use gristmill_engine::input::Hidden;
 use gristmill_engine::output::table::output_of_bad_records;
 use gristmill_proto::v1 as api;
@@ -13,8 +14,8 @@ use crate::control::spec;
 use crate::publish::{self, obstacle};
 use crate::store::{Error, Kind, Name, Pattern, Store as _, found_as_literal};
 
-pub(super) fn invalid_input(e: Error) -> ApiError {
-    refused(Code::Invalid, e.text, "correct the name of the input")
+pub(super) fn invalid_input(input: &str, e: Error) -> ApiError {
+    refused(Code::Invalid, e.text.at(Place::of_path(input)), "correct the name of the input")
 }
 
 /// Checks new jobs against the store.
@@ -33,13 +34,13 @@ impl<E: MasterEnv> Admission<'_, E> {
                 Ok(true) => {}
                 Ok(false) if self.may_be_empty(job, n).await => {}
                 Ok(false) => {
-                    Pattern::new(input).map_err(invalid_input)?;
-                    let message = format!("no object in the store matches {input}");
-                    let advice = "upload the files with `gristmill data put`, or correct the name";
-                    return Err(refused(Code::NotFound, message, advice));
+                    Pattern::new(input).map_err(|e| invalid_input(input, e))?;
+                    let message = Message::from(format!("no object in the store matches {input}"));
+                    return Err(refused(Code::NotFound, message.at(Place::of_path(input)), Advice::UploadFiles));
                 }
                 Err(e) if matches!(e.kind, Kind::Denied | Kind::Corrupt) => {
-                    return Err(refused(Code::Denied, format!("input {input}: {e}"), ""));
+                    let message = Message::from(format!("input {input}: ")) + e.text;
+                    return Err(refused(Code::Denied, message.at(Place::of_path(input)), ""));
                 }
                 Err(_) => {}
             }
@@ -58,7 +59,7 @@ impl<E: MasterEnv> Admission<'_, E> {
             match obstacle(self.env.store(), &name, job.overwrite).await {
                 Ok(Some(found)) => {
                     let (why, advice) = found.explained();
-                    return Err(refused(Code::Output, format!("output {output} {why}"), advice));
+                    return Err(refused(Code::Output, Message::from(format!("output {output} ")) + why, advice));
                 }
                 Err(e) if e.kind == Kind::Denied => {
                     return Err(refused(Code::Denied, format!("output {output}: {e}"), ""));
@@ -93,7 +94,7 @@ impl<E: MasterEnv> Admission<'_, E> {
         let folder = publish::known_as(store, &format!("{output}/"));
         let rebuilds = false;
         let checked = table.check_overwrite(&folder, &publish::sources(store, &job.inputs), rebuilds);
-        checked.map_err(|why| refused(Code::Output, format!("cannot overwrite {output}: {why}"), ""))
+        checked.map_err(|why| refused(Code::Output, Message::from(format!("cannot overwrite {output}: ")) + why, ""))
     }
 
     /// Whether an input matches any object. Lists only one page, and assumes a match if there are more pages.

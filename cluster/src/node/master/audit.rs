@@ -96,7 +96,7 @@ impl<E: MasterEnv> Audit<'_, E> {
             // Do not audit these errors. They are not rejections: the call is forwarded to another master, or the
             // caller retries it.
             ApiError::NotLeader { .. } | ApiError::Refused { code: Code::Unavailable | Code::Unknown, .. } => return,
-            ApiError::Refused { message, .. } => message.clone(),
+            ApiError::Refused { message, .. } => message.to_string(),
         };
 
         self.record_event(api::AuditEvent {

@@ -56,7 +56,7 @@ fn checked_name(name: &str) -> Result<Option<&str>, ApiError> {
     let is_valid = name.len() <= NAME_BYTES && !name.starts_with('.') && name.chars().all(is_allowed);
     if !is_valid {
         let rule = format!("use up to {NAME_BYTES} letters, digits, '-', '_' and '.', and do not begin with '.'");
-        return Err(refused(Code::Invalid, "the backup's name is invalid", &rule));
+        return Err(refused(Code::Invalid, "the backup's name is invalid", rule));
     }
 
     if name == LATEST || is_generated_name(name) {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use gristmill_engine::error::Advice;
 use gristmill_engine::registry::CARE_APP;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::command::Action;
@@ -151,7 +152,7 @@ impl<E: MasterEnv> Cluster<'_, E> {
         let state = self.consensus.state();
         let named = |worker: &&wire::WorkerRecord| worker.info.as_ref().is_some_and(|info| info.name == name);
         let Some(worker) = state.workers().find(named) else {
-            return Err(refused(Code::NotFound, format!("worker {name} does not exist"), "see `gristmill workers`"));
+            return Err(refused(Code::NotFound, format!("worker {name} does not exist"), Advice::SeeWorkers));
         };
 
         let drain = wire::DrainWorker { incarnation: worker.incarnation, ..Default::default() };

@@ -1,7 +1,9 @@
 //! The errors of a master's client API, independent of the transport.
 
+use gristmill_engine::error::{Advice, Message};
 use gristmill_proto::internal::v1 as wire;
 
+use crate::control::message;
 use crate::node::rpc::CallError;
 
 /// Machine-readable kind of an error.
@@ -44,18 +46,18 @@ pub enum ApiError {
         /// Machine-readable kind.
         code: Code,
         /// What is wrong, in one line.
-        message: String,
+        message: Message,
         /// Advice for the user; empty if there is none.
-        next_step: String,
+        next_step: Message,
     },
 }
 
-pub(super) fn refused(code: Code, message: impl Into<String>, next_step: &str) -> ApiError {
+pub(super) fn refused(code: Code, message: impl Into<Message>, next_step: impl Into<Message>) -> ApiError {
     ApiError::Refused { code, message: message.into(), next_step: next_step.into() }
 }
 
 pub(super) fn no_job(job: &str) -> ApiError {
-    refused(Code::NotFound, format!("job {job} does not exist"), "see `gristmill jobs`")
+    refused(Code::NotFound, format!("job {job} does not exist"), Advice::SeeJobs)
 }
 
 pub(super) fn unexpected_reply() -> ApiError {
@@ -86,6 +88,7 @@ impl From<wire::Refused> for ApiError {
             WireCode::Denied => Code::Denied,
             WireCode::Unauthenticated => Code::Unauthenticated,
         };
-        Self::Refused { code, message: refusal.message, next_step: refusal.next_step }
+        let next_step = message::read(&refusal.next_step, &refusal.next_step_fields);
+        Self::Refused { code, message: refusal.message.into(), next_step }
     }
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
-use gristmill_engine::error::Advice;
+use gristmill_engine::error::{Advice, Message};
 use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1::{JobError, Phase, job_error::Reason};
@@ -23,6 +23,7 @@ use crate::control::history;
 use crate::control::ids::{self, Digest};
 use crate::control::job::Job;
 use crate::control::master::{EffectError, Plan};
+use crate::control::message::job_error;
 use crate::node::env::Note;
 use crate::node::point::Point;
 use crate::node::task_size::{self, Division};
@@ -47,7 +48,7 @@ const MAX_LINE_SPLIT_INPUT_BYTES: u64 = 256 << 20;
 const PLANNING_MEMORY: u64 = 1 << 30;
 
 fn indivisible(e: gristmill_engine::error::Error) -> EffectError {
-    never(Reason::Input, e.to_string(), "")
+    never(Reason::Input, e.message(), "")
 }
 
 impl<E: MasterEnv> Operations<E> {
@@ -110,7 +111,7 @@ impl<E: MasterEnv> Operations<E> {
 
     /// Divides the inputs into map tasks. This runs the app's own code, which may panic.
     async fn divide(&self, job: &Job, file: &wire::PlanFile) -> Result<TaskPlan, EffectError> {
-        let bad_arguments = |e: String| never(Reason::Arguments, e, "see `gristmill run APP --help`");
+        let bad_arguments = |e: String| never(Reason::Arguments, e, Advice::SeeAppHelp);
         let app = job.spec.app.clone().unwrap_or_default();
         if !self.env.apps().has(&app.name) {
             // The job was accepted by a master with a different build. Treat this as temporary, because a later leader
@@ -277,8 +278,8 @@ impl<E: MasterEnv> Operations<E> {
         let unreadable = || {
             EffectError::Later("the stored bad records do not exceed the job's limit, but the reported ones do".into())
         };
-        let message = error.ok_or_else(unreadable)?.for_command_line();
-        Ok(JobError { reason: Reason::BadRecord.into(), message, next_step: String::new() })
+        let message = error.ok_or_else(unreadable)?.message();
+        Ok(job_error(Reason::BadRecord, message, ""))
     }
 
     /// Reads whole objects, in order.
@@ -319,9 +320,9 @@ impl<E: MasterEnv> Operations<E> {
         published.map_err(|e| match e.kind {
             Kind::Retryable => later(e),
             kind => {
-                let taken = Advice::ResubmitOrOverwrite.text();
-                let advice = if kind == Kind::AlreadyExists { taken } else { "" };
-                never(Reason::Output, format!("the output cannot be published: {e}"), advice)
+                let taken = Message::from(Advice::ResubmitOrOverwrite);
+                let advice = if kind == Kind::AlreadyExists { taken } else { Message::default() };
+                never(Reason::Output, Message::from("the output cannot be published: ") + e.text, advice)
             }
         })
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use gristmill_engine::error::Advice;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::command::Action;
 use gristmill_proto::internal::v1::reply::Outcome;
@@ -157,7 +158,7 @@ impl<E: MasterEnv> Logins<'_, E> {
         let name = who.name.to_string();
         if request.all && self.consensus.is_token(who.session) {
             let message = "a machine token cannot end other sessions";
-            let denial = refused(Code::Denied, message, "log in with `gristmill login`");
+            let denial = refused(Code::Denied, message, Advice::LogIn);
             return Err(self.audit.audited(who, "Access/Logout", &who.name, denial));
         }
 
@@ -197,7 +198,7 @@ impl<E: MasterEnv> Logins<'_, E> {
         self.consensus.confirm().await?;
         if who.session == 0 || self.consensus.is_token(who.session) {
             let message = "changing a password requires a login with that password";
-            let denial = refused(Code::Denied, message, "log in with `gristmill login`");
+            let denial = refused(Code::Denied, message, Advice::LogIn);
             return Err(self.audit.audited(who, "Access/ChangePassword", &who.name, denial));
         }
 

@@ -3,14 +3,16 @@
 
 use std::sync::atomic::AtomicU64;
 
+use gristmill_engine::error::Message;
 use gristmill_proto::internal::v1 as wire;
-use gristmill_proto::v1::{JobError, job_error::Reason};
+use gristmill_proto::v1::job_error::Reason;
 
 use super::{Log, MasterEnv};
 use crate::control::commit;
 use crate::control::ids::Digest;
 use crate::control::job::Job;
 use crate::control::master::EffectError;
+use crate::control::message::job_error;
 use crate::control::state::State;
 use crate::node::objects;
 use crate::store::{self, Kind};
@@ -37,8 +39,8 @@ impl<E: MasterEnv> Operations<E> {
     }
 }
 
-pub(super) fn never(reason: Reason, message: impl Into<String>, next_step: &str) -> EffectError {
-    EffectError::Never(JobError { reason: reason.into(), message: message.into(), next_step: next_step.into() })
+pub(super) fn never(reason: Reason, message: impl Into<Message>, next_step: impl Into<Message>) -> EffectError {
+    EffectError::Never(job_error(reason, message, next_step))
 }
 
 /// Converts any store error to a temporary error. For operations whose failure must not fail a job, such as retiring

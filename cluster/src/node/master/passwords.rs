@@ -50,7 +50,7 @@ pub(super) fn wrong_password() -> ApiError {
 
 fn too_many_attempts(wait: Duration) -> ApiError {
     let message = "too many failed attempts";
-    refused(Code::Limit, message, &format!("try again in {} s", wait.as_secs() + 1))
+    refused(Code::Limit, message, format!("try again in {} s", wait.as_secs() + 1))
 }
 
 /// Checks the length of a password.

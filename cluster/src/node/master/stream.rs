@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use gristmill_engine::error::Message;
 use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::command::Action;
@@ -18,7 +19,7 @@ use super::error::{ApiError, Code, refused};
 use super::jobs::Jobs;
 use crate::control::job::Job;
 use crate::control::rights::Principal;
-use crate::control::{commit, task};
+use crate::control::{commit, message, task};
 use crate::node::{clock, objects};
 use crate::store::{self, Name, Store as _};
 
@@ -146,7 +147,8 @@ impl<E: MasterEnv> Streams<'_, E> {
 /// read all parts.
 fn after_the_end(status: &api::JobStatus, part: u32) -> Result<api::ReadResponse, ApiError> {
     if let Some(error) = &status.error {
-        return Err(refused(Code::State, format!("job {} has not completed: {}", status.id, error.message), ""));
+        let problem = Message::from(format!("job {} has not completed: ", status.id));
+        return Err(refused(Code::State, problem + message::read(&error.message, &error.fields), ""));
     }
 
     let maps = status.maps.unwrap_or_default().total;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gristmill_engine::convert::check_codec;
+use gristmill_engine::error::{Advice, Message, Place};
 use gristmill_engine::knob;
 use gristmill_engine::registry::Files;
 use gristmill_engine::steps::Graph;
@@ -55,11 +56,14 @@ impl<E: MasterEnv> Submissions<'_, E> {
             return Err(refused(Code::Denied, "submitting jobs needs the right jobs.submit", "ask an administrator"));
         }
 
-        let denied =
-            |verb, name| refused(Code::Denied, format!("you may not {verb} {name}"), &self.files.advice(who, name));
+        let denied = |verb: &str, name: &str| {
+            let message = Message::from(format!("you may not {verb} {name}")).at(Place::of_path(name));
+            refused(Code::Denied, message, self.files.advice(who, name))
+        };
         for input in &spec.inputs {
             // An invalid glob, such as `a[`, may be the name of a file.
-            let pattern = Pattern::new(input).or_else(|e| Pattern::literal(input).map_err(|_| invalid_input(e)))?;
+            let pattern =
+                Pattern::new(input).or_else(|e| Pattern::literal(input).map_err(|_| invalid_input(input, e)))?;
             // Checking the prefix is enough, because every name that matches the pattern begins with it.
             if !self.files.may_read(who, pattern.prefix()) {
                 return Err(denied("read", input));
@@ -143,7 +147,7 @@ impl<E: MasterEnv> Submissions<'_, E> {
     /// certain to fail: invalid options, flags or steps, reserved names, an unknown app.
     async fn complete_spec(&self, job: &mut api::JobSpec) -> Result<(), ApiError> {
         let app = job.app.clone().unwrap_or_default();
-        let advice = format!("see `gristmill run {} --help`", app.name);
+        let advice = Advice::SeeAppHelp.with_text(format!("see `gristmill run {} --help`", app.name));
         let invalid = |e: String| refused(Code::Invalid, e, &advice);
         let any_task_memory = 1 << 30;
         spec::options(job, any_task_memory).map_err(invalid)?;
@@ -158,7 +162,7 @@ impl<E: MasterEnv> Submissions<'_, E> {
         // The leader must have the app, because it runs the app's code to split the inputs into tasks.
         if !self.env.apps().has(&app.name) {
             let message = format!("the leader's build has no app '{}'", app.name);
-            return Err(refused(Code::Invalid, message, "see `gristmill apps`, or run masters of a build that has it"));
+            return Err(refused(Code::Invalid, message, Advice::SeeApps));
         }
 
         if !job.secrets.is_empty() && !self.env.apps().takes_variables(&app.name) {

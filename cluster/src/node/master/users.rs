@@ -4,6 +4,7 @@
 //! are checked when the command is applied (`control/apply/access.rs`). One such rule is that nobody can grant a right
 //! that they lack.
 
+use gristmill_engine::error::Advice;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::command::Action;
 use gristmill_proto::internal::v1::reply::Outcome;
@@ -244,7 +245,7 @@ impl<E: MasterEnv> Users<'_, E> {
         self.consensus.confirm().await?;
         if who.is_account() {
             let message = "a service account cannot create tokens";
-            let denial = refused(Code::Denied, message, "log in with `gristmill login`");
+            let denial = refused(Code::Denied, message, Advice::LogIn);
             return Err(self.audit.audited(who, "Users/CreateToken", &who.name, denial));
         }
 
@@ -258,7 +259,7 @@ impl<E: MasterEnv> Users<'_, E> {
 
         if self.consensus.is_token(who.session) {
             let message = "a machine token cannot create other tokens";
-            let denial = refused(Code::Denied, message, "log in with `gristmill login`");
+            let denial = refused(Code::Denied, message, Advice::LogIn);
             return Err(self.audit.audited(who, "Users/CreateToken", &who.name, denial));
         }
 

@@ -24,13 +24,13 @@ use super::sharing::allowed_helpers;
 use super::waiter::Waiter;
 use super::{Inner, checkpoint, paths, shuffle};
 use crate::control::limits::{ERROR_BYTES, FETCHED_PPM, MAPPED_PPM, REDUCED_PPM};
-use crate::control::{commit, counters};
+use crate::control::{commit, counters, message};
 use crate::node::env::Env;
 use crate::node::point::Point;
 use crate::node::secrets::Mask;
 use crate::node::{clock, objects, side_files, spec, spool};
 use crate::store::{self, Name, Store as _};
-use gristmill_engine::error::Error;
+use gristmill_engine::error::{Error, Message};
 use gristmill_engine::exec::Exec;
 use gristmill_engine::format::chunk::Format;
 use gristmill_engine::job::{Context, Job, MIN_MEMORY, Options};
@@ -70,13 +70,14 @@ struct Setup {
     plan: Arc<Plan>,
 }
 
-pub(super) fn failure(cause: Cause, message: impl ToString) -> wire::Failure {
-    let mut message = message.to_string();
-    if message.len() > ERROR_BYTES {
-        let end = message.floor_char_boundary(ERROR_BYTES);
-        message.truncate(end);
-    }
-    wire::Failure { cause: cause.into(), message, ..Default::default() }
+pub(super) fn failure(cause: Cause, text: impl ToString) -> wire::Failure {
+    failure_with(cause, &text.to_string().into())
+}
+
+/// A failure with the advice and the place of a message.
+pub(super) fn failure_with(cause: Cause, message: &Message) -> wire::Failure {
+    let text = &message[..message.floor_char_boundary(ERROR_BYTES)];
+    wire::Failure { cause: cause.into(), message: text.into(), fields: message::fields(message), ..Default::default() }
 }
 
 /// Converts a store error to a task failure. Denied, missing and corrupt objects would fail on every worker, so these
@@ -87,7 +88,7 @@ pub(super) fn store_failure(e: store::Error) -> wire::Failure {
         store::Kind::Denied | store::Kind::NotFound | store::Kind::Corrupt => Cause::App,
         store::Kind::Retryable | store::Kind::AlreadyExists | store::Kind::Scratch => Cause::Worker,
     };
-    failure(cause, e)
+    failure_with(cause, &e.text)
 }
 
 pub(super) fn scratch_failure(e: scratch::Error) -> wire::Failure {
@@ -100,7 +101,7 @@ fn engine_failure(e: Error) -> wire::Failure {
         Error::BadRecord { name, offset, .. } => {
             let input = name.clone();
             let offset = *offset;
-            return wire::Failure { input, offset, ..failure(Cause::Record, e.for_command_line()) };
+            return wire::Failure { input, offset, ..failure_with(Cause::Record, &e.message()) };
         }
         Error::Interrupted => Cause::Returned,
         Error::Scratch(scratch::Error { source, .. }) | Error::Write { source, .. }
@@ -118,7 +119,7 @@ fn engine_failure(e: Error) -> wire::Failure {
         Error::Shrank { .. } => Cause::InputChanged,
         _ => Cause::App,
     };
-    failure(cause, e)
+    failure_with(cause, &e.message())
 }
 
 /// The attempt number that user code sees. It comes from the leader's per-term counter, which all tasks share.

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
+use gristmill_engine::error::Message;
 use gristmill_engine::job::{CheckpointStore, Journal, LiveCounters, Observer, Phase};
 use gristmill_engine::stats::counters::to_bits;
 use gristmill_engine::stats::functions::{Figures, TaskFigures};
@@ -130,6 +131,10 @@ impl Observer for Meter {
 
     fn note(&self, message: &str) {
         self.warning(message, "");
+    }
+
+    fn advise(&self, message: &Message) {
+        self.log.append_note((self.wall_ms)(), &(Message::from(NOTE) + message));
     }
 
     fn warning(&self, text: &str, data: &str) {

@@ -47,7 +47,7 @@ pub use super::paths::CODE;
 use super::rpc::{CallError, Method};
 use super::signal::Signal;
 use super::spool;
-use crate::control::commit;
+use crate::control::{commit, message};
 
 /// Timeout of a registration.
 const REGISTER_WITHIN: Duration = Duration::from_secs(10);
@@ -458,10 +458,11 @@ impl<E: Env> Inner<E> {
         let performed = E::Rt::spawn(async move { worker.perform(&assignment, &controls).await });
         let end = match performed.await.unwrap_or_else(|_| Err(attempt::panicked())) {
             Ok(done) => proto::task_report::End::Done(done),
-            Err(mut failure) => {
+            Err(failure) => {
                 // Masking can lengthen the message, so truncate it again.
-                let masked = log.mask().cut_text(&failure.message);
-                failure.message = attempt::failure(failure.cause(), masked).message;
+                let masked = log.mask().message(&message::read(&failure.message, &failure.fields));
+                let proto::Failure { message, fields, .. } = attempt::failure_with(failure.cause(), &masked);
+                let failure = proto::Failure { message, fields, ..failure };
                 proto::task_report::End::Failure(self.assign_blame(task, failure).await)
             }
         };

@@ -8,6 +8,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use gristmill_engine::error::Message;
 use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1::LogLine;
@@ -15,7 +16,7 @@ use gristmill_proto::v1::log_line::Kind;
 use gristmill_raft::runtime::AsyncRuntime;
 use prost::Message as _;
 
-use crate::control::{commit, history};
+use crate::control::{commit, history, message};
 use crate::node::env::{Env, Note};
 use crate::node::objects;
 use crate::node::secrets::Mask;
@@ -47,6 +48,20 @@ struct LogBuffer {
     ended: bool,
 }
 
+impl LogBuffer {
+    /// Adds a line, unless the log is full.
+    fn push(&mut self, line: LogLine) {
+        let logged_bytes = if line.kind() == Kind::Note { &mut self.note_bytes } else { &mut self.other_bytes };
+        let bytes = line.line.len() + line.data.len() + line.fields.as_ref().map_or(0, |fields| fields.encoded_len());
+        if *logged_bytes + bytes > knob!(LOG_BYTES, 16, 256) {
+            self.left_out += 1;
+            return;
+        }
+        *logged_bytes += bytes;
+        self.lines.push(line);
+    }
+}
+
 impl TaskLog {
     fn buffer(&self) -> MutexGuard<'_, LogBuffer> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
@@ -68,22 +83,25 @@ impl TaskLog {
     /// Adds each line of `text`, and attaches `data` to the first one.
     pub(crate) fn append_as(&self, kind: Kind, time_ms: u64, text: &str, data: &str) {
         let mut buffer = self.buffer();
-        let buffer = &mut *buffer;
-        let logged_bytes = if kind == Kind::Note { &mut buffer.note_bytes } else { &mut buffer.other_bytes };
         let text = buffer.mask.text(text);
         let mut data = buffer.mask.text(data);
 
         for line in text.lines() {
             let line_data = std::mem::take(&mut data);
-            let line = entry(kind, time_ms, line, line_data.into());
-            let bytes = line.line.len() + line.data.len();
-            if *logged_bytes + bytes > knob!(LOG_BYTES, 16, 256) {
-                buffer.left_out += 1;
-                continue;
-            }
-            *logged_bytes += bytes;
-            buffer.lines.push(line);
+            buffer.push(entry(kind, time_ms, line, line_data.into()));
         }
+    }
+
+    /// Adds a note with its advice. One of several lines is added as plain text.
+    pub(crate) fn append_note(&self, time_ms: u64, note: &Message) {
+        if note.contains('
+') {
+            return self.append_as(Kind::Note, time_ms, note, "");
+        }
+
+        let mut buffer = self.buffer();
+        let note = buffer.mask.message(note);
+        buffer.push(LogLine { fields: message::fields(&note), ..entry(Kind::Note, time_ms, &note, String::new()) });
     }
 
     /// Sets the structured data that is attached to the final error. Data larger than `LOG_BYTES` is dropped.

@@ -45,7 +45,7 @@ impl Rewrite {
     ///
     /// # Errors
     /// Fails, with the reason, if the original is damaged, or has a value that the table's columns cannot hold.
-    pub fn of_bytes(&self, original: Vec<u8>) -> Result<(Vec<u8>, PartSummary), String> {
+    pub fn of_bytes(&self, original: Vec<u8>) -> Result<(Vec<u8>, PartSummary), Message> {
         let len = original.len() as u64;
         let read =
             move |out: &mut [u8], offset: u64| original.get(offset as usize..).unwrap_or_default().read_exact(out);

@@ -20,7 +20,8 @@ fn job(state: JobState) -> JobStatus {
 }
 
 fn ended(state: JobState, reason: Reason, message: &str, next_step: &str) -> JobStatus {
-    let error = JobError { reason: reason.into(), message: message.into(), next_step: next_step.into() };
+    let error =
+        JobError { reason: reason.into(), message: message.into(), next_step: next_step.into(), ..Default::default() };
     JobStatus { error: Some(error), ended_ms: ms(9), ..job(state) }
 }
 

@@ -78,7 +78,7 @@ pub(crate) fn status(e: Error) -> Status {
         Kind::AlreadyExists => Status::already_exists(e.text),
         Kind::Changed => Status::aborted(e.text),
         Kind::Denied => Status::failed_precondition(e.text),
-        Kind::Retryable => grpc_status::store_outage(e.text),
+        Kind::Retryable => grpc_status::store_outage(e.text.into()),
         Kind::Scratch => Status::unavailable(e.text),
         Kind::Corrupt => Status::data_loss(e.text),
     }
@@ -184,8 +184,8 @@ impl Data {
         let next_step = self.node.advice(who, name);
         let why = ApiError::Refused {
             code: Code::Denied,
-            message: format!("{name} is not open to you for this operation"),
-            next_step,
+            message: format!("{name} is not open to you for this operation").into(),
+            next_step: next_step.into(),
         };
         self.node.denied(who, action, name, &why);
         api_status(why)

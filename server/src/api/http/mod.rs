@@ -405,7 +405,7 @@ fn error(status: &Status) -> Value {
     let reason = status.get_details_error_info().map(|info| info.reason).unwrap_or_default();
     let (message, next_step) = message_and_next_step(status);
     let code = format!("{:?}", status.code());
-    json!({"error": {"code": code, "reason": reason, "message": message, "next_step": next_step}})
+    json!({"error": {"code": code, "reason": reason, "message": message.as_str(), "next_step": next_step.as_str()}})
 }
 
 /// The HTTP status for a gRPC code, as google/rpc/code.proto maps them.
@@ -426,10 +426,11 @@ pub(crate) fn code(status: &Status) -> StatusCode {
     }
 }
 
-/// An error as an HTTP response.
+/// An error as an HTTP response. It has the status as an extension, for pages that word it.
 pub(crate) fn refusal(status: &Status) -> Response {
     let code = code(status);
     let mut response = (code, json_of(&error(status))).into_response();
+    response.extensions_mut().insert(status.clone());
     if code == StatusCode::UNAUTHORIZED {
         // RFC 6750, section 3, requires this header.
         response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));

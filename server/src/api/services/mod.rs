@@ -10,7 +10,6 @@ mod masters;
 mod pools;
 mod users;
 
-use std::collections::HashMap;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -75,9 +74,9 @@ pub(crate) fn call_status(e: CallError) -> Status {
 
 pub(crate) fn api_status(e: ApiError) -> Status {
     let text = e.to_string();
-    let (kind, next_step) = match e {
+    let (kind, message, next_step) = match e {
         ApiError::NotLeader { leader } => return grpc_status::not_leader(leader.as_deref()),
-        ApiError::Refused { code, next_step, .. } => (code, next_step),
+        ApiError::Refused { code, message, next_step } => (code, message, next_step),
     };
 
     let (code, reason) = match kind {
@@ -93,17 +92,14 @@ pub(crate) fn api_status(e: ApiError) -> Status {
         Kind::Unknown => (Code::Unknown, "UNKNOWN"),
     };
 
-    let mut metadata = HashMap::new();
-    if !next_step.is_empty() {
-        metadata.insert("next_step".to_string(), next_step);
-    }
+    let metadata = grpc_status::metadata_of(&message, &next_step);
     let details = ErrorDetails::with_error_info(reason, DOMAIN, metadata);
     Status::with_error_details(code, text, details)
 }
 
 /// The status of a call that changed nothing, and may succeed later.
 fn unavailable(message: String) -> Status {
-    api_status(ApiError::Refused { code: Kind::Unavailable, message, next_step: "try again".into() })
+    api_status(ApiError::Refused { code: Kind::Unavailable, message: message.into(), next_step: "try again".into() })
 }
 
 /// A received call, with everything that is needed to forward it.

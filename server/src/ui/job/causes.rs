@@ -1,10 +1,12 @@
 //! Groups the failed attempts of a job by their likely cause.
 //!
-//! The grouping is a guess from the text of the messages. It decides only which attempts stand together: a page shows
+//! The grouping is a guess from the places of the failures. It decides only which attempts stand together: a page shows
 //! each message as it is.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
+
+use gristmill_engine::error::{Message, Place};
 
 use crate::trace::{Attempt, Outcome};
 
@@ -28,23 +30,27 @@ pub(super) fn causes(attempts: &[Attempt]) -> Vec<Cause<'_>> {
     causes
 }
 
-/// A text that is equal for messages that differ only in their task, their input, numbers and quoted records.
-fn likeness(message: &str) -> String {
-    let separator = if message.contains(" (last key: ") { "): " } else { ": " };
-    let error = message.split_once(separator).map_or(message, |(_, error)| error);
+/// What the failures with one cause have in common, whatever their task, input and record.
+#[derive(Debug, PartialEq, Eq, Hash)]
+enum Likeness<'m> {
+    Raised {
+        exception: &'m str,
+        file: &'m str,
+        line: u32,
+    },
+    /// The reason without its numbers. The whole message stands for a reason that is not known.
+    Reason(String),
+}
 
-    // Python's errors read "KeyError: 'a' (job.py, line 3, in map), at 'the record'".
-    for rest in error.split(" (").skip(1) {
-        if let Some((location, _)) = rest.split_once(')')
-            && location.contains(", line ")
-        {
-            let exception = error.split([':', ' ']).next().unwrap_or_default();
-            return format!("{exception} {location}");
+fn likeness(message: &Message) -> Likeness<'_> {
+    let reason = match message.place() {
+        Some(Place { exception: Some(exception), file: Some(file), line: Some(line), .. }) => {
+            return Likeness::Raised { exception, file, line: *line };
         }
-    }
-
-    let error = error.split("; it begins with ").next().unwrap_or_default();
-    error.chars().filter(|c| !c.is_ascii_digit()).collect()
+        Some(Place { reason: Some(reason), .. }) => reason.as_str(),
+        _ => message.as_str(),
+    };
+    Likeness::Reason(reason.chars().filter(|c| !c.is_ascii_digit()).collect())
 }
 
 #[cfg(test)]
@@ -53,18 +59,29 @@ mod tests {
 
     #[test]
     fn errors_that_differ_only_in_their_data_have_one_cause() {
-        let python = |file, error, line| format!("map task 1 failed in {file}: {error} (job.py, line {line}, in map)");
-        let reducer = |key, error| format!("reduce task 0 failed after 9 of 9 bytes (last key: {key}): {error}");
-        let bad = |record| format!("bad record in a at byte 4: no tab; it begins with '{record}'");
+        let python = |key: &str, exception: &str, line| {
+            let exception = Some(exception.into());
+            let file = Some("job.py".into());
+            Message::from(key).at(Place {
+                exception,
+                file,
+                line: Some(line),
+                reason: Some(key.into()),
+                ..Place::default()
+            })
+        };
+        let other = |record: &str, reason: &str| {
+            Message::from(record).at(Place { reason: Some(reason.into()), ..Place::default() })
+        };
         for (first, second, is_same) in [
-            (python("a", "KeyError: 'a'", 3), python("b", "KeyError: 'b'", 3), true),
-            (python("a", "KeyError: 'a'", 3), python("a", "KeyError: 'a'", 4), false),
-            (python("a", "KeyError: 'a'", 3), python("a", "TypeError: 'a'", 3), false),
-            (reducer("rye", "cannot write /tmp/17"), reducer("wheat", "cannot write /tmp/230"), true),
-            (reducer("rye", "cannot write /tmp/17"), reducer("rye", "cannot read /tmp/17"), false),
-            (bad("rye"), bad("corn"), true),
+            (python("a", "KeyError", 3), python("b", "KeyError", 3), true),
+            (python("a", "KeyError", 3), python("a", "KeyError", 4), false),
+            (python("a", "KeyError", 3), python("a", "TypeError", 3), false),
+            (other("rye", "cannot write /tmp/17"), other("wheat", "cannot write /tmp/230"), true),
+            (other("rye", "cannot write /tmp/17"), other("rye", "cannot read /tmp/17"), false),
+            ("map task 1 failed".into(), "map task 20 failed".into(), true),
         ] {
-            assert_eq!(likeness(&first) == likeness(&second), is_same, "{first}, {second}");
+            assert_eq!(likeness(&first) == likeness(&second), is_same, "{first:?}, {second:?}");
         }
     }
 }

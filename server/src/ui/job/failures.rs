@@ -5,6 +5,8 @@
 use std::collections::HashSet;
 
 use gristmill_cluster::control::limits::INCIDENT_BYTES;
+use gristmill_cluster::control::message::of_job_error;
+use gristmill_engine::error::Message;
 use gristmill_engine::sizes::counted;
 use gristmill_proto::v1 as api;
 use gristmill_proto::v1::job_error::Reason;
@@ -39,9 +41,11 @@ pub(super) fn sections(view: &View<'_>) -> (Markup, Markup) {
 /// Removes and returns the cause that has failed the job, with the attempt whose failure was the job's end.
 fn take_fatal<'t>(job: &api::JobStatus, causes: &mut Vec<Cause<'t>>) -> Option<(Cause<'t>, &'t Attempt)> {
     let error = job.error.as_ref()?;
-    let is_fatal = |attempt: &&Attempt| {
-        let is_quoted = !job.withheld.is_empty() || error.message.contains(&*attempt.detail);
-        attempt.ended_ms == job.ended_ms && is_quoted
+    let fatal_attempt = error.fields.as_ref().and_then(|fields| fields.attempt.as_deref());
+    let is_fatal = |attempt: &&Attempt| match fatal_attempt {
+        Some(name) => *attempt.name == *name,
+        // The fields are withheld, or an earlier release has run the job.
+        None => attempt.ended_ms == job.ended_ms,
     };
 
     for (index, cause) in causes.iter().enumerate() {
@@ -54,10 +58,11 @@ fn take_fatal<'t>(job: &api::JobStatus, causes: &mut Vec<Cause<'t>>) -> Option<(
 
 fn ending(view: &View<'_>, error: &api::JobError, fatal: Option<(Cause<'_>, &Attempt)>) -> Markup {
     let has_failed = view.job.state() != api::JobState::Cancelled;
+    let (problem, next_step) = of_job_error(error);
     // The advice for a failed task has the command that reruns it, which the page shows below the attempts.
     let next_step = match (&fatal, error.reason()) {
         (Some(_), Reason::TaskFailed) if view.job.withheld.is_empty() => "Correct the cause, and retry the job.".into(),
-        _ => advice::next_step(&error.next_step),
+        _ => advice::worded(&next_step),
     };
 
     html! {
@@ -69,7 +74,7 @@ fn ending(view: &View<'_>, error: &api::JobError, fatal: Option<(Cause<'_>, &Att
                     "The job was cancelled"
                 }
             }
-            (message(&error.message))
+            (message(&problem))
             @if !next_step.is_empty() {
                 p { (next_step) }
             }
@@ -106,18 +111,18 @@ fn others(view: &View<'_>, causes: &[Cause<'_>]) -> Markup {
 }
 
 /// Renders a message, unless it is withheld.
-fn message(text: &str) -> Markup {
+fn message(text: &Message) -> Markup {
     html! {
         @if !text.is_empty() {
-            pre tabindex="0" { (advice::message(text)) }
+            pre tabindex="0" { (advice::worded(text)) }
         }
     }
 }
 
 /// The message of an attempt. The history keeps only the beginning of a long one, and the attempt's log has all of it.
-fn detail(attempt: &Attempt) -> String {
+fn detail(attempt: &Attempt) -> Message {
     let may_be_cut = attempt.detail.len() + size_of::<char>() > INCIDENT_BYTES;
-    if may_be_cut { format!("{}\u{2026}", attempt.detail) } else { attempt.detail.to_string() }
+    if may_be_cut { attempt.detail.clone() + "\u{2026}" } else { attempt.detail.clone() }
 }
 
 /// Renders the newest attempts of a cause, and the command that reruns `last`, whose message stands above them.
@@ -143,7 +148,7 @@ fn attempts(view: &View<'_>, cause: &[&Attempt], last: &Attempt) -> Markup {
                             td { (time(attempt.ended_ms)) }
                             td.text {
                                 @if is_new_text {
-                                    small { code { (advice::message(&detail(attempt))) } }
+                                    small { code { (advice::worded(&detail(attempt))) } }
                                 }
                             }
                         }

@@ -1,5 +1,6 @@
 //! Two sections of a job's page: the command that submits the job, and the job's events.
 
+use gristmill_cluster::control::message;
 use gristmill_proto::v1 as api;
 use gristmill_proto::v1::job_event::Kind;
 use maud::{Markup, html};
@@ -178,7 +179,7 @@ pub(super) fn events(view: &View<'_>) -> Markup {
                                     @match event.kind() {
                                         Kind::FailedJob => {}
                                         Kind::Pass => (super::link(view, &event.detail)),
-                                        _ => (advice::message(&event.detail)),
+                                        _ => (advice::worded(&message::read(&event.detail, &event.fields))),
                                     }
                                 }
                             }

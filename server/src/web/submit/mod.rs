@@ -68,7 +68,7 @@ pub(super) async fn form(visit: &Visit, form: &Form, error: Option<&Status>) -> 
 
 fn refusal(status: &Status) -> String {
     let (message, next_step) = message_and_next_step(status);
-    advice::line(message, &next_step)
+    advice::line(&message, &next_step)
 }
 
 /// Submits a job, or shows the form again with the error.

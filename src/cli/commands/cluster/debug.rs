@@ -217,12 +217,9 @@ impl<'a> LocalRerun<'a> {
             let now = Size(plan.bytes);
             let maps = sizes::counted(maps.into(), "map task");
             let tasks = plan.tasks.len();
-            return Err(Failure::Job {
-                message: format!(
-                    "the inputs have changed: they had {before} for {maps}, and now have {now} for {tasks}"
-                ),
-                next_step: "restore them, or submit the job again".into(),
-            });
+            let problem =
+                format!("the inputs have changed: they had {before} for {maps}, and now have {now} for {tasks}");
+            return Err(Failure::Job(format!("{problem}; restore them, or submit the job again").into()));
         }
 
         let id = status.id.clone();

@@ -7,7 +7,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use gristmill_engine::error::Error;
+use gristmill_engine::error::{Error, Message};
 use gristmill_engine::input::{Hidden, Input, Listing, Source};
 use gristmill_engine::output::table::{self, Append, Care, File, Selection, Table};
 
@@ -180,8 +180,8 @@ impl<'f> TableSnapshot<'f> {
         let sizes = paths.iter().zip(&listing.inputs).map(|(path, input)| (path.as_str(), input.len)).collect();
 
         let append = care.begin(self.table.as_ref(), &sizes, &self.flags.table.choices());
-        let append =
-            append.map_err(|why| Failure::Output(format!("cannot change {}: {why}", self.output.display())))?;
+        let append = append
+            .map_err(|why| Failure::Table(Message::from(format!("cannot change {}: ", self.output.display())) + why))?;
         listing.inputs.retain(|input| path_of(input).is_some_and(|path| append.merges(&path)));
         Ok(Appending::new(append))
     }
@@ -209,7 +209,7 @@ pub(super) fn check_overwrite(flags: &JobFlags, specs: &Specs, listing: &Listing
     sources.extend(files_of(&stored_inputs(listing))?.into_iter().map(|file| file.name + "/"));
     let rebuilds = false;
     let checked = table.check_overwrite(&folder, &sources, rebuilds);
-    checked.map_err(|why| Failure::Output(format!("cannot overwrite {}: {why}", output.display())))
+    checked.map_err(|why| Failure::Table(Message::from(format!("cannot overwrite {}: ", output.display())) + why))
 }
 
 fn is_denied(failure: &Failure) -> bool {

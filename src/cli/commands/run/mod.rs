@@ -346,7 +346,7 @@ fn run_and_report(
 
     let mut report = result?;
     intake::unmark(&mut report.counters);
-    notes.extend(observer.take_notes());
+    notes.extend(observer.take_notes().into_iter().map(String::from));
     let summary = Summary {
         app,
         folder: if *is_passed_on { None } else { flags.folder() },

@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use gristmill_engine::error::Advice;
 use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_raft::runtime::AsyncRuntime;
@@ -51,7 +52,7 @@ pub(super) struct Gate<E: MasterEnv> {
 }
 
 fn unauthenticated(why: &str) -> ApiError {
-    refused(Code::Unauthenticated, why, "log in with `gristmill login`")
+    refused(Code::Unauthenticated, why, Advice::LogIn)
 }
 
 impl<E: MasterEnv> Gate<E> {

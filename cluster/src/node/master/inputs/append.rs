@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use gristmill_engine::error::Message;
 use gristmill_engine::input::Hidden;
 use gristmill_engine::output::table::{Append, Care, Changed, Choices, Dropped, Table, source_of};
 use gristmill_engine::registry::Files;
@@ -35,8 +36,8 @@ pub(in crate::node::master) struct Begun {
 /// Converts a store error that occurred while accessing a job's table. A permanent error fails the job.
 pub(in crate::node::master) fn table_failed(table: &str) -> impl Fn(store::Error) -> EffectError {
     move |e| match e.kind {
-        Kind::Retryable => EffectError::Later(e.text),
-        _ => never(Reason::Output, format!("cannot add to {table}: {e}"), ""),
+        Kind::Retryable => EffectError::Later(e.text.into()),
+        _ => never(Reason::Output, Message::from(format!("cannot add to {table}: ")) + e.text, ""),
     }
 }
 
@@ -179,7 +180,8 @@ impl<E: MasterEnv> Operations<E> {
         let folder = format!("{output}/");
         let sizes = parts.iter().filter_map(|(name, meta)| Some((name.as_str().strip_prefix(&folder)?, meta.len)));
         let append = care.begin(table, &sizes.collect(), choices);
-        let append = append.map_err(|why| never(Reason::Output, format!("cannot change {output}: {why}"), ""))?;
+        let append = append
+            .map_err(|why| never(Reason::Output, Message::from(format!("cannot change {output}: ")) + why, ""))?;
 
         parts.retain(|(name, _)| name.as_str().strip_prefix(&folder).is_some_and(|part| append.merges(part)));
         Ok(Begun { append, new: BTreeMap::from([(String::new(), parts)]) })

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use gristmill_engine::error::Advice;
 use gristmill_engine::input::{Hidden, repetitions};
 use gristmill_engine::output::commit::SUCCESS;
 use gristmill_engine::output::table::output_of_bad_records;
@@ -42,7 +43,7 @@ impl<E: MasterEnv> Operations<E> {
             let found = objects::with_retries::<E::Rt, _, _>(list).await;
             let found = found.map_err(step_failed(Reason::Input))?;
             if found.is_empty() && !may_be_empty(pattern) && !self.is_bad_folder_of_output(pattern).await {
-                let advice = "upload the files with `gristmill data put`, or correct the name";
+                let advice = Advice::UploadFiles;
                 return Err(never(Reason::Input, format!("no object in the store matches {pattern}"), advice));
             }
 

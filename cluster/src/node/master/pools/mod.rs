@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use gristmill_engine::error::Advice;
 use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::command::Action as Command;
@@ -137,16 +138,14 @@ impl<E: MasterEnv> Pools<'_, E> {
     /// `Pools.Remove`.
     pub(super) async fn remove_worker(&self, who: &Principal, name: &str) -> Result<api::Pool, ApiError> {
         self.consensus.confirm().await?;
-        let no_worker = || refused(Code::NotFound, format!("worker {name} does not exist"), "see `gristmill workers`");
+        let no_worker = || refused(Code::NotFound, format!("worker {name} does not exist"), Advice::SeeWorkers);
         let pod_workers: Vec<PodWorker> =
             self.driver.leading().as_ref().map(|leading| leading.master.pod_workers().collect()).unwrap_or_default();
         let worker = pod_workers.iter().find(|worker| worker.name == name).ok_or_else(no_worker)?;
 
         let pools = self.pools_of_pods();
         let pool_of = |uid: &str| pools.get(uid).map(String::as_str);
-        let without_pool = || {
-            refused(Code::State, format!("worker {name} belongs to no pool"), "drain it with `gristmill worker drain`")
-        };
+        let without_pool = || refused(Code::State, format!("worker {name} belongs to no pool"), Advice::DrainWorker);
 
         let pool_name = pool_of(&worker.uid).ok_or_else(without_pool)?;
         let pool = self.pool(pool_name).await?;
@@ -217,7 +216,7 @@ impl<E: MasterEnv> Pools<'_, E> {
 }
 
 fn no_pool(name: &str) -> ApiError {
-    refused(Code::NotFound, format!("pool {name} does not exist"), "see `gristmill worker pool ls`")
+    refused(Code::NotFound, format!("pool {name} does not exist"), Advice::SeePools)
 }
 
 fn pool_message(status: &PoolStatus, trouble: Option<&String>) -> api::Pool {

@@ -5,9 +5,8 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::time::Duration;
 
-use gristmill_cluster::control::figures;
+use gristmill_cluster::control::{figures, message};
 use gristmill_cluster::node::NOTE;
-use gristmill_engine::error::Message;
 use gristmill_engine::job::Observer as _;
 use gristmill_engine::registry::Entry;
 use gristmill_engine::stats::counters;
@@ -221,9 +220,10 @@ fn report(status: &api::JobStatus, failure: Option<api::LogLine>) -> Value {
         let code = Failure::from(client::Error::of_job(status.clone())).code();
         let exception = failure.as_ref().map(|failure| &failure.data);
         let line = failure.as_ref().map(|failure| &failure.line);
+        let (problem, next_step) = message::of_job_error(error);
         json!({
             "kind": reason, "code": code, "message": error.message, "next_step": error.next_step,
-            "exception": exception, "where": line, "worded": [Message::read(&error.message), Message::read(&error.next_step)],
+            "exception": exception, "where": line, "place": problem.place(), "worded": [problem, next_step],
         })
     });
     let step = |step: &api::StepStatus| json!({"name": step.name, "records": step.records, "note": step.note});
@@ -326,7 +326,7 @@ impl<'l> Logs<'l> {
 
                 let is_within_limit = count_line(&mut self.notes, MAX_NOTES, "notes");
                 if is_within_limit {
-                    observer.note(line.line.trim_start_matches(NOTE));
+                    observer.advise(&message::read(&line.line, &line.fields).without_prefix(NOTE));
                 }
             }
             Kind::Failure => {

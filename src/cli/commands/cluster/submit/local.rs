@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use gristmill_engine::error::Message;
 use gristmill_proto::v1 as api;
 use gristmill_proto::v1::access_client::AccessClient;
 use gristmill_server::net::grpc_status;
@@ -26,15 +27,10 @@ fn local_part(input: &str) -> Option<&Path> {
 
 /// If the error `why` is about an input that is a local path, returns a better message, which explains how to upload
 /// that input.
-pub(super) async fn explain(program: &str, channel: Client, inputs: &[String], why: &str) -> Option<String> {
-    // Match the messages with which masters reject an input.
-    let is_refused = |input: &str| {
-        let phrases = [format!("may not read {input};"), format!("matches {input};"), format!("input {input}:")];
-        let quoted = format!("'{}'", input.trim_end_matches('/'));
-        why.starts_with(&quoted) || phrases.iter().any(|phrase| why.contains(phrase))
-    };
-    let mut refused = inputs.iter().filter(|input| is_refused(input));
-    let (input, path) = refused.find_map(|input| Some((input, local_part(input)?)))?;
+pub(super) async fn explain(program: &str, channel: Client, inputs: &[String], why: &Message) -> Option<String> {
+    let refused = why.place()?.path.as_ref()?;
+    let input = inputs.iter().find(|input| *input == refused)?;
+    let path = local_part(input)?;
 
     let mut access = AccessClient::new(channel);
     let me = answered(access.who_am_i(grpc_status::request(api::WhoAmIRequest {}, WITHIN))).await;

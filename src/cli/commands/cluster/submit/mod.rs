@@ -487,14 +487,15 @@ async fn send(program: &str, channel: &Client, key: &str, spec: api::JobSpec) ->
     };
     let runs_code = spec.app.is_some_and(|app| ["streaming", "python", "mrjob"].contains(&app.name.as_str()));
     Err(match (error.kind(), &error.cause) {
-        (ErrorKind::OutputExists, _) => Failure::Refused(ErrorKind::OutputExists, error.to_string()),
+        (ErrorKind::OutputExists, _) => Failure::Refused(ErrorKind::OutputExists, error.message()),
         (ErrorKind::NoWorker, _) if runs_code => Failure::Cluster(format!(
             "refused: {error}; workers run streaming and python apps only if started with --processes"
         )),
         (ErrorKind::NoWorker, _) => Failure::Cluster(format!("refused: {error}")),
-        (kind, Cause::Call(Outcome::Refused(why))) => {
-            let local = local::explain(program, channel.clone(), &spec.inputs, why).await;
-            Failure::Refused(kind, local.unwrap_or_else(|| why.clone()))
+        (kind, Cause::Call(Outcome::Refused(_))) => {
+            let why = error.message();
+            let local = local::explain(program, channel.clone(), &spec.inputs, &why).await;
+            Failure::Refused(kind, local.map_or(why, Into::into))
         }
         (kind, Cause::Call(outcome)) if kind != ErrorKind::Unreachable => {
             Failure::Cluster(format!("{outcome}; to retry without running the job twice, add --submission-key {key}"))
