@@ -112,7 +112,7 @@ impl fmt::Display for Field {
 /// Apps that run the user's own files, with a description.
 const CODE_APPS: [(&str, &str); 3] =
     [("python", "Python functions"), ("streaming", "scripts, as Hadoop Streaming"), ("wasm", "WebAssembly")];
-/// The form offers scripts for mrjob only as pushed apps, because their steps are found by running them.
+/// The form does not offer scripts for mrjob, because their steps are found by running them.
 const MRJOB: &str = "mrjob";
 
 /// Renders the form. `error` comes from the previous submission of the form, if any.
