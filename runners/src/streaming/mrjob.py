@@ -189,7 +189,7 @@ def saved_input() -> list[str]:
     """Saves the input in a file, for mapper_raw. Returns its path, and the name of the original."""
     uri = os.environ["mapreduce_map_input_file"]
     stem, extension = os.path.splitext(os.path.basename(uri))
-    path = os.path.join(os.environ["TMPDIR"], stem if extension in (".gz", ".bz2") else stem + extension)
+    path = os.path.join(os.environ["TMPDIR"], stem if extension in (".gz", ".bz2", ".xz", ".zst") else stem + extension)
     with open(path, "wb") as file:
         shutil.copyfileobj(sys.stdin.buffer, file)
     return [path, uri]
