@@ -51,17 +51,16 @@ class Soak:
             print(f"after {self.age():.0f} s: {problem}", flush=True)
 
     def work(self, user: str) -> None:
-        """Ann keeps her earlier release. Bob has the secret. Eve misbehaves, once the cluster should withstand that."""
+        """Users upgrade their package after the workers. Bob has the secret. Eve misbehaves, once the cluster should withstand that."""
         for turn in itertools.takewhile(lambda _: self.goes_on(PAUSE), itertools.count()):
-            release = "new" if self.is_upgraded and user != "ann" else "old"
-            kind = {"bob": "secret", "eve": "excess"}[user] if release == "new" and turn % 3 == 0 else "dataset"
+            release = "new" if self.is_upgraded else "old"
+            kind = {"ann": "dataset", "bob": "secret", "eve": "excess"}[user] if release == "new" and turn % 3 == 0 else "dataset"
             words, log = [sys.executable, str(HERE / "user.py"), user, kind, f"{user} {turn}"], Path(f"turns/{user}-{turn}")
             with log.open("w") as file:
                 limited = ["timeout", "--kill-after=10", str(PATIENCE), *words]
                 code = subprocess.run(limited, stdout=file, stderr=file, env=variables(user, release)).returncode
-            # The earlier client does not repeat a transfer that the death of a master has cut.
-            if code and release == "old" and "the request to the cluster failed: no answer" in log.read_text():
-                self.counts["turns of the earlier client that lost their master"] += 1
+            if code and release == "old" and "run the script again" in log.read_text():
+                self.counts["turns of the earlier package that a new worker refused"] += 1
             elif code:
                 self.fail(f"{log} has ended with {code}: {log.read_text()[-300:]}")
             self.counts[f"turns: {kind}"] += 1
