@@ -171,7 +171,7 @@ fn write_enclosed<T>(
 /// Appends a JSON string.
 fn write_string(text: &[u8], out: &mut Vec<u8>) -> Result<(), Message> {
     match str::from_utf8(text) {
-        Ok(text) => serde_json::to_writer(out, text).map_err(|e| e.to_string()),
+        Ok(text) => serde_json::to_writer(out, text).map_err(|e| e.to_string().into()),
         Err(_) => write_string_with_surrogates(text, out),
     }
 }

@@ -377,7 +377,7 @@ impl<'m> Mapped<'m> {
             }
             Block::Batch(batch) => {
                 let mut bytes = Vec::new();
-                batch.write_arrow(&mut bytes).map_err(|e| self.unreadable(input, e))?;
+                batch.write_arrow(&mut bytes).map_err(|e| self.unreadable(input, e.into()))?;
                 digester.update(&bytes);
             }
         }
