@@ -50,7 +50,7 @@ impl Object {
     /// Decides by the first [`HEAD`](crate::codec::HEAD) bytes whether the object must be read from its start.
     pub fn detect_stream(&mut self, head: &[u8], options: &Options) {
         let reading = ReadOptions::new(options.format.unwrap_or_default(), options);
-        // Ignore unsupported formats here: the task reports them, unless its app reads whole files or raw bytes.
+        // Ignore binary data here: the task reports it, unless its app reads whole files or raw bytes.
         self.stream = reading.is_stream(&self.name, head).ok();
     }
 
