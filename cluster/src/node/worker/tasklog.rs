@@ -94,8 +94,7 @@ impl TaskLog {
 
     /// Adds a note with its advice. One of several lines is added as plain text.
     pub(crate) fn append_note(&self, time_ms: u64, note: &Message) {
-        if note.contains('
-') {
+        if note.contains('\n') {
             return self.append_as(Kind::Note, time_ms, note, "");
         }
 
