@@ -164,6 +164,8 @@ fn usage_errors_have_one_line() {
         ("run wordcount --threads 1025 in.txt", "write a number from 1 to 1024"),
         ("run wordcount --threads 100000 in.txt", "write a number from 1 to 1024"),
         ("run top --reducers 5 in.txt", "leave --reducers out"),
+        ("run streaming -mapper cat -numReduceTasks 2 --reducers 3 in.txt", "with these flags has 2"),
+        ("run streaming -mapper cat -reducer NONE --reducers 3 in.txt", "--reducers has no effect"),
         ("run term-vector --terms 0 in.txt", "--terms"),
         ("run wordcount -j in.txt", "unexpected argument '-j' found; see"),
         ("run wordcount -r 3 in.txt", "unexpected argument '-r' found"),
