@@ -104,7 +104,8 @@ def price(_: object) -> None:
 
 
 @pytest.mark.each_version
-def test_the_key_of_a_function_with_a_version_never_changes() -> None:
+def test_the_key_of_a_function_with_a_version_never_changes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(price, "__module__", "test_plans")
     assert versioned_key(Function("map", price, version="1"), {}, pickle.dumps) == "99fe03bf614156a64d658f349a7c9900"
 
 
