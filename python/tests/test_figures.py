@@ -162,6 +162,15 @@ def test_an_error_keeps_its_path_and_has_its_advice_as_data() -> None:
     assert (bad.value.offset, bad.value.advice) == (3, [advice.WORDS["skip_bad_records"]])
 
 
+def test_a_record_that_quotes_advice_is_shown_unchanged(place: str) -> None:
+    record = "x --skip-bad-records N skips up to N"
+    Path(f"{place}/in.json").write_text(f"{{}}\n{record}\n")
+    with pytest.raises(gm.DataError, match=f"it begins with '{record}'") as bad:
+        gm.read_json(f"{place}/in.json").collect()
+    assert bad.value.advice == [advice.WORDS["skip_bad_records"]]
+    assert (bad.value.path, bad.value.offset) == (f"{place}/in.json", 3)
+
+
 def test_a_value_that_cannot_be_written_is_reported_with_its_column(place: str) -> None:
     with pytest.raises(gm.TaskError, match="cannot write .* in the column 'verdict' of ") as refused:
         gm.from_list([{"text": "long " * 99}]).with_column("verdict", lambda _: object()).write_parquet(f"{place}/out")

@@ -6,6 +6,8 @@ use gristmill_cluster::control::ids::Stage;
 use gristmill_cluster::control::job::JobState;
 use gristmill_cluster::control::limits;
 use gristmill_cluster::control::master::{Effect, Input, Proposed};
+use gristmill_cluster::control::message;
+use gristmill_engine::error::{Advice, Message, Place};
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1::job_event::Kind;
 use gristmill_proto::v1::{FunctionFigures, JobEvent};
@@ -73,6 +75,46 @@ fn history_lists_each_failed_attempt_with_its_reason() {
     let last = events.last().unwrap();
     assert!(last.kind() == Kind::FailedJob && last.detail.contains("attempt 4 broke"), "{last:?}");
     assert!(events.is_sorted_by_key(|event| event.time_ms));
+}
+
+/// Masters of the previous release drop the fields, so no replica may keep them during a rolling upgrade.
+#[test]
+fn failures_keep_their_advice_and_place_from_their_feature_level_on() {
+    let broke = Message::advised("it broke", Advice::AllowNetwork).at(Place::of_path("in/0"));
+    for level in [limits::FIELDS_LEVEL - 1, limits::FIELDS_LEVEL] {
+        let (mut world, job) = started(1, 1, "maps=1 parts=1");
+        world.commit("system", Action::RaiseLevel(wire::RaiseLevel { level }));
+        pass(&mut world, 500, &[0]);
+        let attempt = *world.workers[0].tasks.keys().next().unwrap();
+        let cause = Cause::InputChanged.into();
+        let fields = message::fields(&broke);
+        world.workers[0]
+            .fail(attempt, wire::Failure { cause, message: broke.to_string(), fields, ..Default::default() });
+        world.step(0);
+        while !world.proposals.is_empty() {
+            world.propose(Proposed::Applied, true);
+        }
+        world.restore();
+
+        let events = events(&world, job);
+        if level < limits::FIELDS_LEVEL {
+            assert!(events.iter().all(|event| event.fields.is_none()), "{events:?}");
+            continue;
+        }
+
+        let of_kind = |kind| events.iter().find(|event| event.kind() == kind).unwrap();
+        let failed = of_kind(Kind::Failed);
+        assert_eq!(message::read(&failed.detail, &failed.fields), broke);
+
+        let ended = of_kind(Kind::FailedJob);
+        let error = message::read(&ended.detail, &ended.fields);
+        assert_eq!(error.worded(|_| Some("X")), "map 0 cannot read its input as planned: it broke; X");
+        let task = Some("map 0".into());
+        assert_eq!(
+            error.place(),
+            Some(&Place { task, attempt: Some(failed.attempt.clone()), ..Place::of_path("in/0") })
+        );
+    }
 }
 
 #[test]

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use gristmill_engine::error::Error;
+use gristmill_engine::error::{Error, Message};
 use gristmill_engine::input::{Input, Source};
 use gristmill_engine::job::{Context, Target};
 use gristmill_engine::mem::digest::Digest;
@@ -284,7 +284,7 @@ impl Search<'_> {
             Ok(()) => Ok(String::from_utf8_lossy(&lock(&output.0)).into_owned()),
             Err(Error::Code(mut failed)) => {
                 // The location would name the empty placeholder input.
-                failed.place.clear();
+                failed.place = Message::default();
                 Err(Error::Code(failed))
             }
             Err(e) => return Err(e),

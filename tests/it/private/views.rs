@@ -500,13 +500,19 @@ fn troubles_of_the_cluster_are_shown_without_the_names_of_files() {
         assert_eq!(outline::status(job).notices, [shown]);
     }
 
-    let mut failed = api::JobEvent { detail: full.into(), ..Default::default() };
+    let fields = Some(Box::new(api::MessageFields { path: Some(MARK.into()), ..Default::default() }));
+    let error = api::JobError { fields: fields.clone(), next_step_fields: fields.clone(), ..Default::default() };
+    let job = outline::status(api::JobStatus { error: Some(error), ..Default::default() });
+    assert!(!format!("{job:?}").contains(MARK), "{job:?}");
+
+    let mut failed = api::JobEvent { detail: full.into(), fields, ..Default::default() };
     failed.set_kind(api::job_event::Kind::Failed);
     failed.set_cause(api::job_event::Cause::Worker);
     let operator = Principal::with("olga", "", Rights::from_slice(&[Right::JobsReadAny]));
     let shown = visible::events(&operator, "ann", vec![failed]);
     let detail = "the worker's disk, the store or the network failed: No space left on device (os error 28)";
     assert_eq!(shown[0].detail, detail);
+    assert_eq!(shown[0].fields, None);
 
     assert_eq!(outline::store_error(full), full.replace(MARK, "(withheld)"));
     assert_eq!(outline::store_error("PUT s3/t/key%3Dzqmark/a: 503"), "PUT s3/t/key=(withheld)/a: 503");

@@ -165,7 +165,7 @@ impl Blamer<'_> {
         for (task, attempt, count) in killers {
             let name = task_name(task.stage, task.partition);
             let message = format!("{name} keeps killing its workers: {count} have died under it, last {worker}: {why}");
-            let next_step = "give the workers more memory or disk, or fewer slots, or the job smaller tasks".into();
+            let next_step = "give the workers more memory or disk, or fewer slots, or the job smaller tasks";
             let error = job_error(Reason::TaskFailed, message, next_step);
             self.departures.killers.insert(attempt, (task.job, error));
         }

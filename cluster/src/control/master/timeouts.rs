@@ -32,7 +32,7 @@ impl Watchdog<'_> {
         let read_at = *job.read_at.get_or_insert(self.now.mono);
         if self.now.mono >= read_at + self.config.outage {
             let message = format!("nobody has read the stream for {} minutes", self.config.outage.as_secs() / 60);
-            let next_step = "keep its reader running and connected, or store the result before you read it".into();
+            let next_step = "keep its reader running and connected, or store the result before you read it";
             return Err(job_error(Reason::Output, message, next_step));
         }
         Ok(())

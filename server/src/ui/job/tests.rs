@@ -1,5 +1,8 @@
 //! Tests the HTML of a job's page as text.
 
+use gristmill_cluster::control::message::job_error;
+use gristmill_engine::error::{Advice, Message};
+use gristmill_proto::v1::job_error::Reason;
 use gristmill_proto::v1::job_event::Kind;
 
 use super::*;
@@ -73,6 +76,22 @@ fn a_standalone_page_sends_no_requests_and_runs_only_its_own_script() {
             || html.contains(&format!("script-src 'sha256-{digest}'"))
     );
     assert!(script.contains("timeline(canvas).add("), "{script}");
+}
+
+#[test]
+fn a_page_words_advice_but_not_a_record_that_quotes_it() {
+    let record = format!("it begins with {}", Advice::SkipBadRecords);
+    let error = job_error(Reason::BadRecord, Message::advised(&record, Advice::SkipBadRecords), "");
+    let page = |error| {
+        let status = api::JobStatus { state: api::JobState::Failed.into(), error: Some(error), ..Default::default() };
+        standalone_page(&status, &Trace::of(&[]))
+    };
+
+    let html = page(error.clone());
+    assert!(html.contains(&format!("{record}; ")) && html.contains("in the form lets a job skip some"), "{html}");
+
+    let of_earlier_release = page(api::JobError { fields: None, ..error.clone() });
+    assert!(of_earlier_release.contains(&error.message), "{of_earlier_release}");
 }
 
 #[test]
