@@ -36,9 +36,10 @@ fn has_padding(head: &[u8]) -> bool {
     memchr::memmem::find(&head[leading_nuls..], &PADDING).is_some()
 }
 
-/// A control character other than NUL, white space, ESC, the end mark of DOS, and the separators of Hive and of ASCII.
+/// A control character other than NUL, white space, ESC, the end mark of DOS, ASCII's separators, and Hive's
+/// separators of fields and items.
 fn is_rare_control(byte: u8) -> bool {
-    matches!(byte, 0x04..=0x08 | 0x0e..=0x19 | 0x7f)
+    matches!(byte, 0x03..=0x08 | 0x0e..=0x19 | 0x7f)
 }
 
 /// `head` may end within a character.
@@ -56,10 +57,11 @@ mod tests {
     #[test]
     fn binary_formats_are_refused_whatever_encoding_is_named() {
         let tar = [&b"notes.txt"[..], &[0; 91], b"0000644\0", &[0; 155]].concat();
-        let table: [(&str, &[u8]); 12] = [
+        let table: [(&str, &[u8]); 13] = [
             ("tar", &tar),
             ("zip", b"PK\x03\x04\x14\0\0\0"),
             ("7z", b"7z\xbc\xaf\x27\x1c\0\x04"),
+            ("brotli", b"\x8b\x01\x80rye\n\x03"),
             ("framed snappy", b"\xff\x06\0\0sNaPpY"),
             ("sequence file", b"SEQ\x06\x19org.apache.hadoop.io.Text\0\0"),
             ("Avro", b"Obj\x01\x04\x16avro.schema\x92\x0a{\"type\": \"record\""),
@@ -83,10 +85,11 @@ mod tests {
         let truncated_log = [&[0; 100][..], b"started\n"].concat();
         let cut_character = [&b"\x07"[..], "é".repeat(HEAD).as_bytes()].concat();
         let late_bytes = [&[b'a'; HEAD][..], b"\x04\0"].concat();
-        let table: [(&str, &[u8]); 9] = [
+        let table: [(&str, &[u8]); 10] = [
             ("empty", b""),
             ("Latin-1 from DOS", b"caf\xe9\r\n\x1a"),
-            ("Latin-1 from Hive", b"caf\xe9\x01a\x02b\x03c\n"),
+            ("Latin-1 from Hive", b"caf\xe9\x01a\x02b\n"),
+            ("a map from Hive", b"a\x01b\x03c\n"),
             ("a terminal's log", b"\x1b[1mred\x07 _\x08a\n"),
             ("names from find", b"caf\xe9\0a\0\0"),
             ("UTF-16", b"\xff\xfe\x16\x04 \0"),

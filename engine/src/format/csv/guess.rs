@@ -56,6 +56,9 @@ impl Csv {
             let is_comment = csv.is_comment(row, below);
             let is_candidate = csv.trimmed_cells(row).len() > 1 && !is_comment;
             if is_candidate && first.is_none() && !self.is_title_of_wider_rows(row, below) {
+                if csv.may_group_names(row, below) {
+                    return Header { doubt: Some(Doubt::Title), ..header };
+                }
                 return header.doubting_values(text);
             }
 
@@ -121,6 +124,20 @@ impl Csv {
         let rows = std::iter::from_fn(|| self.next(&mut below)).take(FIRST_ROWS);
         let next_width = rows.map(filled_cells).find(|cells| *cells > 0);
         next_width.is_some_and(|cells| cells > self.detect(row).width(row))
+    }
+
+    /// Whether `row` may be the upper row of a header with merged cells: it has an empty cell after a filled one, and the
+    /// next row has only names, some of them above values.
+    fn may_group_names(self, row: &[u8], mut below: &[u8]) -> bool {
+        let shapes = self.cells(row).map(|cell| shape_of(&cell));
+        let has_merged_cell = shapes.skip_while(|shape| *shape == Shape::Empty).any(|shape| shape == Shape::Empty);
+        if !has_merged_cell {
+            return false;
+        }
+
+        let Some(next) = self.next(&mut below) else { return false };
+        let has_only_names = self.cells(next).all(|cell| shape_of(&cell) == Shape::Text);
+        has_only_names && self.evidence(next, below).has_name
     }
 
     fn begins_with_gap(self, text: &[u8]) -> bool {

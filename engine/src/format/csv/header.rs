@@ -150,6 +150,7 @@ mod tests {
             ("text\ne\na; b\n", "text\n", '\x1f'),
             (",n\n0,5\n", ",n\n", ','),
             ("id;\n1;\n", "id;\n", ';'),
+            ("a,,n\nx,y,1\nx,y,2\n", "a,,n\n", ','),
             ("name;town, country\n", "name;town, country\n", ';'),
             ("", "", '\x1f'),
             // Comments, a comment that names the columns, and rows of numbers, which are not taken as the header.
@@ -174,6 +175,7 @@ mod tests {
         for (text, doubt) in [
             ("tags\nred;green\nblue;pink\n", Doubt::Title),
             ("id,,\n1,ann,Oslo\n2,bo,Lima\n", Doubt::Title),
+            ("Who,,Sums,\nname,city,rye,oats\nann,Oslo,1,2\n", Doubt::Title),
             ("cy,7\ndee,9\n", Doubt::Values),
             ("ann,1990\nbo,1985\n", Doubt::Values),
             ("# no names\n2026-03-01,rye\n2026-03-02,oats\n", Doubt::Values),
