@@ -84,7 +84,7 @@ pub const ADVICE: usize = 8;
 /// Maximum length of each text in the fields of a message other than its path, in bytes.
 pub const FIELD_BYTES: usize = 200;
 /// Maximum length of an input's or output's name, in bytes.
-pub(crate) const NAME_BYTES: usize = 1 << 10;
+pub const NAME_BYTES: usize = 1 << 10;
 /// Maximum length of a user name or an app name, in bytes.
 pub const SHORT_NAME_BYTES: usize = 64;
 /// Maximum length of a worker's name or a submission key, in bytes.

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Mapping, Sequence, Literal, TypedDict
+from typing import Literal, Mapping, Sequence, TypedDict
 
 
 class UserError(Exception):

@@ -192,7 +192,7 @@ impl<E: MasterEnv> Submissions<'_, E> {
 
         let codec = spec::compression(job.compress());
         if let (Some(format), Some(app)) = (format, &mut job.app) {
-            check_codec(format, codec).map_err(|e| refused(Code::Invalid, e.to_string(), ""))?;
+            check_codec(format, codec).map_err(|e| refused(Code::Invalid, e.message(), ""))?;
             let graph = if app.steps.is_empty() { Ok(Graph::of_whole_job()) } else { app.steps.parse() };
             app.steps = graph.map_err(invalid)?.with_conversion(format).to_string();
         }
