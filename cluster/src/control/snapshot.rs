@@ -16,7 +16,7 @@ use super::limits::SNAPSHOT_CHUNK;
 use super::record;
 use super::state::State;
 
-pub use super::damage::Damage;
+pub(crate) use super::damage::Damage;
 
 /// A snapshot, as an iterator over chunks of at most 1 MiB.
 pub struct View {

@@ -63,7 +63,7 @@ impl<Rt: AsyncRuntime> ChangeQueue<Rt> {
 }
 
 /// The state on one node.
-pub(crate) struct Replica<Rt: AsyncRuntime> {
+pub struct Replica<Rt: AsyncRuntime> {
     pub(crate) state: State,
     changes: Arc<ChangeQueue<Rt>>,
 }
