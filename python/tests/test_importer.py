@@ -124,8 +124,8 @@ def write_journal(path: str, function: Function, file: str | None, calls: Iterab
             journal.write(struct.pack("<I", len(content)) + xxhash.xxh3_128_digest(content) + content)
 
 
-def journal_of(kind: str, checkpoint: str, task: int, source: int = 0) -> str:
-    name = f"0-map-{source}/map-{task}/1-1-1-000001" if kind == "cluster" else f"0/{source}/{task}-0"
+def journal_of(kind: str, checkpoint: str, task: int) -> str:
+    name = f"0-map-0/map-{task}/1-1-1-000001" if kind == "cluster" else f"0/0/{task}-0"
     return f"{checkpoint}/{NAMED_FOLDER}/{name}"
 
 
@@ -197,8 +197,8 @@ def priced(row: Any) -> dict[str, Any]:
 def test_calls_are_found_in_a_job_that_only_finds_columns() -> None:
     Path("in").write_text("\n".join(map(json.dumps, ROWS)))
     calls = [(row, [{"n": row["n"], "price": "old"}]) for row in ROWS]
-    write_journal(journal_of("local", "kept", task=0, source=1), Function("map", priced, version="1"), os.path.abspath("in"), calls)
+    write_journal(journal_of("local", "kept", task=0), Function("map", priced, version="1"), os.path.abspath("in"), calls)
 
     prices = gm.read_json("in").map(priced, version="1")
     with gm.local(checkpoint="kept"):
-        assert [row["price"] for row in gm.read_json("in").join(prices, on="n", how="left").collect()] == ["old"] * 3
+        assert [row["price"] for row in prices.join(gm.read_json("in"), on="n").collect()] == ["old"] * 3
