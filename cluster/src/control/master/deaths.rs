@@ -24,7 +24,6 @@ use crate::control::history::task_name;
 use crate::control::ids::{AttemptId, TaskId};
 use crate::control::limits::FAILURES;
 use crate::control::message::job_error;
-use crate::control::state::State;
 
 /// Blame score for one death. A container crash scores higher than a worker that just stops polling (`SILENCE`), whose
 /// machine may have failed for unrelated reasons.
@@ -87,7 +86,6 @@ impl Departures {
 /// Blames the deaths of workers on the tasks that they ran.
 pub(super) struct Blamer<'m> {
     pub(super) now: Now,
-    pub(super) state: &'m State,
     pub(super) fleet: &'m Fleet,
     pub(super) scheduler: &'m mut Scheduler,
     pub(super) departures: &'m mut Departures,

@@ -39,7 +39,6 @@ impl Master {
     pub(super) fn blamer(&mut self) -> Blamer<'_> {
         Blamer {
             now: self.now,
-            state: &self.state,
             fleet: &self.fleet,
             scheduler: &mut self.scheduler,
             departures: &mut self.departures,
