@@ -195,19 +195,19 @@ impl AppendFlags {
 
     /// How the job writes to its table, if it begins now.
     pub(crate) fn choices(&self) -> Choices {
-        let mut choices = Choices::default();
-        choices.replaces_partitions = self.replace_partitions;
-        choices.rebuilds = self.appends() && !self.append && !self.replace_partitions;
-        choices.changed = self.changed;
-        choices.moved = self.moved.as_ref().map(|answer| answer == "yes");
-        choices.dropped = self.dropped;
-        choices.already_added = self.already_added.as_ref().map(|answer| answer == "yes");
-        choices.drops_deleted = self.deleted.is_some();
-        choices.needs_new_partitions = self.new_partitions;
-        choices.allows_empty = self.allow_empty;
-        choices.since = self.since;
-        choices.time_ms = std::time::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as u64);
-        choices
+        Choices {
+            replaces_partitions: self.replace_partitions,
+            rebuilds: self.appends() && !self.append && !self.replace_partitions,
+            changed: self.changed,
+            moved: self.moved.as_ref().map(|answer| answer == "yes"),
+            dropped: self.dropped,
+            already_added: self.already_added.as_ref().map(|answer| answer == "yes"),
+            drops_deleted: self.deleted.is_some(),
+            needs_new_partitions: self.new_partitions,
+            allows_empty: self.allow_empty,
+            since: self.since,
+            time_ms: std::time::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as u64),
+        }
     }
 
     /// Refuses `--only-new` without a name in a job that joins several inputs. A lookup table would count as added

@@ -80,9 +80,9 @@ pub const ERROR_BYTES: usize = 4 << 10;
 /// Maximum length of the advice that comes with an error, in bytes.
 pub(crate) const NEXT_STEP_BYTES: usize = 1 << 10;
 /// Maximum number of pieces of advice in the fields of a message.
-pub const ADVICE: usize = 8;
+pub(crate) const ADVICE: usize = 8;
 /// Maximum length of each text in the fields of a message other than its path, in bytes.
-pub const FIELD_BYTES: usize = 200;
+pub(crate) const FIELD_BYTES: usize = 200;
 /// Maximum length of an input's or output's name, in bytes.
 pub const NAME_BYTES: usize = 1 << 10;
 /// Maximum length of a user name or an app name, in bytes.

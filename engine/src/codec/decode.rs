@@ -36,7 +36,7 @@ const BGZF_END_MARK_LEN: u16 = 28;
 /// LZ4 format (the `lz4` tool writes one), so in LZ4 frames without them a corrupt byte can go undetected.
 ///
 /// Memory is bounded by the format: 128 MiB of window for zstd and xz
-/// ([`ZSTD_WINDOW_LOG_MAX`](super::ZSTD_WINDOW_LOG_MAX)), 32 MiB for the blocks of Hadoop, 13 MiB for lz4, 4 MiB for
+/// (`ZSTD_WINDOW_LOG_MAX`), 32 MiB for the blocks of Hadoop, 13 MiB for lz4, 4 MiB for
 /// bzip2, well under 1 MiB for the others.
 ///
 /// # Errors
@@ -98,7 +98,7 @@ impl<'s> Decoder<'s> {
     }
 
     /// Compressed bytes consumed so far, for progress.
-    pub fn compressed_offset(&mut self) -> u64 {
+    pub(crate) fn compressed_offset(&mut self) -> u64 {
         self.codec.compressed().offset()
     }
 

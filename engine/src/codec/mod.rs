@@ -35,7 +35,7 @@ pub use encode::Encoder;
 
 /// Base-2 logarithm of the largest zstd window that [`Decoder::new`] accepts: 2^27 bytes = 128 MiB. Windows up to this
 /// size are not charged to a job's memory. `zstd -d` has the same limit unless it is given `--long=28` or more.
-pub const ZSTD_WINDOW_LOG_MAX: u32 = 27;
+pub(crate) const ZSTD_WINDOW_LOG_MAX: u32 = 27;
 
 /// A codec, chosen by a file's first bytes or by a job's settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

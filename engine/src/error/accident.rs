@@ -24,6 +24,7 @@ pub enum Accident {
 
 impl Accident {
     /// The accident as facts and advice, for a front end to word.
+    #[doc(hidden)]
     pub fn message(&self) -> Message {
         let advice = match self {
             Self::CallsFailed { .. } => Advice::AllowFailures,
@@ -33,6 +34,7 @@ impl Accident {
     }
 
     /// Whether it fails only a job that would replace rows.
+    #[doc(hidden)]
     pub fn needs_rows_at_stake(&self) -> bool {
         *self == Self::EmptyInput
     }

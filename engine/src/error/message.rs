@@ -51,6 +51,7 @@ pub struct Place {
 
 impl Place {
     /// The place of a failure that concerns a whole input or output.
+    #[doc(hidden)]
     pub fn of_path(path: impl Into<String>) -> Self {
         Self { path: Some(path.into()), ..Self::default() }
     }
@@ -81,11 +82,13 @@ struct Part<'m> {
 
 impl Message {
     /// "FACTS; ADVICE".
+    #[doc(hidden)]
     pub fn advised(facts: impl Into<Self>, advice: Advice) -> Self {
         facts.into() + "; " + advice
     }
 
     /// A message that another process has sent. Ignores advice that overlaps earlier advice, or is outside of the text.
+    #[doc(hidden)]
     pub fn with_advice(text: String, advice: impl IntoIterator<Item = (Advice, Range<usize>)>) -> Self {
         let mut message = Self::from(text);
         let mut end = 0;
@@ -100,6 +103,7 @@ impl Message {
 
     /// The message of any error. If one of its sources is a `Message` that the error displays last, the result has
     /// that advice and that place.
+    #[doc(hidden)]
     pub fn of(error: &(dyn Error + 'static)) -> Self {
         let text = error.to_string();
         let mut sources = std::iter::successors(Some(error), |error| source_of(*error));
@@ -112,6 +116,7 @@ impl Message {
     }
 
     /// Adds the fields of a place that the message does not know yet.
+    #[doc(hidden)]
     pub fn at(mut self, place: Place) -> Self {
         if place != Place::default() {
             let known = &mut self.fields_mut().place;
@@ -144,6 +149,7 @@ impl Message {
     }
 
     /// The message in the words of a front end. Advice for which `words_of` has no words stays as it is.
+    #[doc(hidden)]
     pub fn worded<W: Into<String>>(&self, words_of: impl Fn(Advice) -> Option<W>) -> Self {
         self.map_parts(|part| match part.advice.and_then(&words_of) {
             Some(words) => words.into(),
@@ -152,6 +158,7 @@ impl Message {
     }
 
     /// The message without this beginning, if it has that.
+    #[doc(hidden)]
     pub fn without_prefix(&self, prefix: &str) -> Self {
         let Some(rest) = self.text.strip_prefix(prefix) else { return self.clone() };
         let shifted = |(advice, range): &(Advice, Range<usize>)| {
@@ -163,6 +170,7 @@ impl Message {
     }
 
     /// Edits each piece of advice, and the text between them, separately.
+    #[doc(hidden)]
     pub fn map_text(&self, edit: impl Fn(&str) -> String) -> Self {
         self.map_parts(|part| edit(part.text))
     }
@@ -207,6 +215,7 @@ fn source_of<'e>(error: &'e (dyn Error + 'static)) -> Option<&'e (dyn Error + 's
 
 impl Advice {
     /// This advice in other words than [`Advice::text`], such as a command with the id of a job.
+    #[doc(hidden)]
     pub fn with_text(self, text: impl Into<String>) -> Message {
         let text = text.into();
         let whole = 0..text.len();

@@ -224,22 +224,6 @@ impl Error {
         };
         Place { path: Some(path), offset, reason, ..Place::default() }
     }
-
-    /// Removes the advice to skip a bad record from the error, for jobs that cannot skip any.
-    pub fn without_skipping(self) -> Self {
-        let Self::BadRecord { name, offset, reason, excerpt } = self else { return self };
-        let position = Message::from(format!(" at a bad record in {name} at byte {offset}"));
-        let place = position.at(Place { path: Some(name), offset: Some(offset), ..Place::default() });
-        let what = reason + format!("; it begins with '{excerpt}'");
-        Self::Code(Box::new(CodeFailed {
-            task: "map".into(),
-            attempts: 1,
-            place,
-            what,
-            words: Vec::new(),
-            again: None,
-        }))
-    }
 }
 
 fn binary_input(name: &str) -> Message {
@@ -307,6 +291,7 @@ impl Error {
     }
 
     /// Whether the reader of standard output has closed it, which is not a failure of the job.
+    #[doc(hidden)]
     pub fn is_closed_pipe(&self) -> bool {
         matches!(self, Self::Stdout(e) if e.kind() == io::ErrorKind::BrokenPipe)
     }

@@ -63,7 +63,6 @@ impl fmt::Display for Part {
 
 /// What is wrong with a part of a damaged segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 #[expect(missing_docs, reason = "the error messages explain the fields")]
 pub enum Fault {
     /// The range cannot hold a footer, or runs past the last possible offset.

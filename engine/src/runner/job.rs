@@ -113,7 +113,6 @@ pub struct RunnerJob {
     /// Encoding of the input, whatever the options say.
     pub encoding: Option<Encoding>,
     /// What the input counts as, whatever records it has. For an input that only holds the result of an earlier job.
-    #[doc(hidden)]
     pub intake: Option<Intake>,
     /// Saves finished tasks for later runs. Only used on one machine.
     pub checkpoint: Option<Checkpoint>,

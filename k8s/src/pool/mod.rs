@@ -274,7 +274,7 @@ fn is_empty(value: &Value) -> bool {
 ///
 /// # Errors
 /// The folder cannot be read, or contains a file that is not a pool file. The message is one line and names the path.
-pub fn texts(folder: &Path) -> Result<BTreeMap<String, String>, String> {
+pub(crate) fn texts(folder: &Path) -> Result<BTreeMap<String, String>, String> {
     let failed = |e: std::io::Error| format!("cannot read {}: {e}", folder.display());
     let mut texts = BTreeMap::new();
     for entry in std::fs::read_dir(folder).map_err(failed)? {
@@ -315,7 +315,7 @@ fn read(path: &Path) -> Result<String, String> {
 ///
 /// # Errors
 /// A file is invalid. The message is one line with the name of the first such file and the reason.
-pub fn files(texts: &BTreeMap<String, String>) -> Result<BTreeMap<String, File>, String> {
+pub(crate) fn files(texts: &BTreeMap<String, String>) -> Result<BTreeMap<String, File>, String> {
     let mut files = BTreeMap::new();
     for (name, text) in texts {
         let file = parse(name, text).map_err(|error| format!("{name}.yaml: {error}"))?;

@@ -117,7 +117,7 @@ pub(crate) fn lock(data: &Path) -> Result<File, Error> {
 
 /// Cluster membership state of the master that owns this data folder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stage {
+pub(crate) enum Stage {
     /// The master is creating its cluster.
     New,
     /// The master is joining a cluster, and must never create one.

@@ -20,7 +20,7 @@ use super::transport::MAX_FRAME_BYTES;
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The replicated log as a gRPC service.
-pub struct Peers {
+pub(crate) struct Peers {
     node: Arc<dyn Service>,
 }
 

@@ -250,11 +250,11 @@ pub fn list(specs: &[OsString]) -> Result<Vec<Input>, Error> {
 /// # Errors
 ///
 /// Same as [`list`].
-pub fn listing(specs: &[OsString]) -> Result<Listing, Error> {
+pub(crate) fn listing(specs: &[OsString]) -> Result<Listing, Error> {
     listing_without(specs, Hidden::Hadoop)
 }
 
-/// Like [`listing`], but `hidden` decides which names are skipped.
+/// Like `listing`, but `hidden` decides which names are skipped.
 ///
 /// # Errors
 ///

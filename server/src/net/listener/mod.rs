@@ -49,7 +49,7 @@ pub enum Error {
 
 /// A bound address that does not serve requests yet.
 #[derive(Debug)]
-pub struct Listener {
+pub(crate) struct Listener {
     tcp: TcpListener,
     address: SocketAddr,
     wire: Wire,
@@ -62,7 +62,7 @@ impl Listener {
     /// # Errors
     ///
     /// The address is in use, or it is not a loopback address and plain connections are limited to this machine.
-    pub async fn bind(address: &str, wire: Wire) -> Result<Self, Error> {
+    pub(crate) async fn bind(address: &str, wire: Wire) -> Result<Self, Error> {
         wire.check(address)?;
         let failed = |source| Error::Listen { address: address.to_string(), source };
         let tcp = TcpListener::bind(address).await.map_err(failed)?;
@@ -82,7 +82,7 @@ impl Listener {
     /// # Errors
     ///
     /// The socket cannot be duplicated.
-    pub fn try_clone(&self) -> io::Result<Self> {
+    pub(crate) fn try_clone(&self) -> io::Result<Self> {
         let twin = std::net::TcpListener::from(self.tcp.as_fd().try_clone_to_owned()?);
         let wire = self.wire.clone();
         let lines = self.lines.clone();
@@ -90,12 +90,12 @@ impl Listener {
     }
 
     /// The bound address, with the actual port.
-    pub fn address(&self) -> SocketAddr {
+    pub(crate) fn address(&self) -> SocketAddr {
         self.address
     }
 
     /// Serves until `stop` completes, then gives running requests a moment to finish.
-    pub async fn serve(self, services: Routes, stop: impl Future<Output = ()>) {
+    pub(crate) async fn serve(self, services: Routes, stop: impl Future<Output = ()>) {
         self.serve_within(bounds(), services, stop).await;
     }
 

@@ -43,19 +43,19 @@ pub(in crate::node::master) fn table_failed(table: &str) -> impl Fn(store::Error
 
 fn choices_of(job: &Job) -> Choices {
     let answers = job.spec.table.unwrap_or_default();
-    let mut choices = Choices::default();
-    choices.replaces_partitions = job.spec.replace_partitions;
-    choices.rebuilds = answers.rebuild;
-    choices.changed = answers.redo_changed.map(|redoes| if redoes { Changed::Redo } else { Changed::Accept });
-    choices.moved = answers.moved;
-    choices.dropped = answers.restore_dropped.map(|restores| if restores { Dropped::Restore } else { Dropped::Skip });
-    choices.already_added = answers.already_added;
-    choices.drops_deleted = answers.drop_deleted;
-    choices.needs_new_partitions = answers.new_partitions;
-    choices.allows_empty = job.spec.allow_empty;
-    choices.since = answers.since;
-    choices.time_ms = job.submitted_ms;
-    choices
+    Choices {
+        replaces_partitions: job.spec.replace_partitions,
+        rebuilds: answers.rebuild,
+        changed: answers.redo_changed.map(|redoes| if redoes { Changed::Redo } else { Changed::Accept }),
+        moved: answers.moved,
+        dropped: answers.restore_dropped.map(|restores| if restores { Dropped::Restore } else { Dropped::Skip }),
+        already_added: answers.already_added,
+        drops_deleted: answers.drop_deleted,
+        needs_new_partitions: answers.new_partitions,
+        allows_empty: job.spec.allow_empty,
+        since: answers.since,
+        time_ms: job.submitted_ms,
+    }
 }
 
 impl<E: MasterEnv> Operations<E> {

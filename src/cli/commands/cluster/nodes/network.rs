@@ -49,10 +49,10 @@ pub(super) fn flags(master: Command) -> Command {
 /// Reads these flags and `POD_IP`. Workers do not have the flags.
 pub(super) fn network(matches: &ArgMatches) -> Network {
     let time = |name| matches.try_get_one::<Duration>(name).ok().flatten().copied();
-    let mut network = Network::default();
-    network.ip = std::env::var(POD_IP).ok().and_then(|ip| ip.parse().ok());
-    network.election_timeout = time("election-timeout");
-    network.heartbeat = time("heartbeat");
-    network.worker_timeout = time("worker-timeout");
-    network
+    Network {
+        ip: std::env::var(POD_IP).ok().and_then(|ip| ip.parse().ok()),
+        election_timeout: time("election-timeout"),
+        heartbeat: time("heartbeat"),
+        worker_timeout: time("worker-timeout"),
+    }
 }
