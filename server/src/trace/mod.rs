@@ -251,6 +251,7 @@ impl Trace {
     }
 
     /// Time of the newest known event.
+    #[cfg(feature = "ui")]
     pub(crate) fn latest_ms(&self) -> u64 {
         self.latest_ms
     }
@@ -291,7 +292,7 @@ pub(crate) mod tests {
         assert_eq!(trace.record_events(&[assigned.clone(), done.clone()]), [0]);
         assert_eq!((trace.attempts[0].outcome, trace.attempts[0].took_ms()), (Outcome::Done, Some(40)));
         assert_eq!(trace.record_events(&[done, assigned]), [0; 0]);
-        assert_eq!((trace.attempts.len(), trace.workers(), trace.latest_ms()), (1, &["w".to_string()][..], 50));
+        assert_eq!((trace.attempts.len(), trace.workers(), trace.latest_ms), (1, &["w".to_string()][..], 50));
         assert_eq!(trace.attempts[0].task_name(), "map 3");
     }
 
