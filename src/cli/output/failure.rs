@@ -62,10 +62,14 @@ pub(crate) enum Failure {
     #[cfg(feature = "cluster")]
     #[error(transparent)]
     Boot(#[from] gristmill_server::boot::Error),
-    /// A cluster did not answer, or refused the request.
+    /// A request to a cluster has failed.
     #[cfg(feature = "cluster")]
-    #[error("{}", request_error(.0))]
+    #[error("the request to the cluster failed: {0}")]
     Cluster(String),
+    /// A node has answered a request, and rejected it.
+    #[cfg(feature = "cluster")]
+    #[error("the request was refused: {0}")]
+    Rejected(String),
     /// A cluster refused a job.
     #[cfg(feature = "cluster")]
     #[error("the request was refused: {1}")]
@@ -141,7 +145,7 @@ impl Failure {
             Self::Usage(_) => 2,
             Self::File { .. } | Self::Output(_) | Self::Table(_) | Self::System(..) | Self::Bug(_) => 1,
             #[cfg(feature = "cluster")]
-            Self::Node(_) | Self::Admin(_) | Self::Boot(_) | Self::Cluster(_) => 1,
+            Self::Node(_) | Self::Admin(_) | Self::Boot(_) | Self::Cluster(_) | Self::Rejected(_) => 1,
             #[cfg(feature = "kubernetes")]
             Self::Kubernetes(_) => 1,
             #[cfg(feature = "cluster")]
@@ -171,7 +175,7 @@ impl Failure {
             #[cfg(feature = "cluster")]
             (Self::Refused(crate::client::ErrorKind::Denied, _), _) => "denied",
             #[cfg(feature = "cluster")]
-            (Self::Refused(..) | Self::Cluster(_), 1) => "cluster",
+            (Self::Refused(..) | Self::Cluster(_) | Self::Rejected(_), 1) => "cluster",
             (_, 2) => "usage",
             (_, 3) => "data",
             (_, 4) => "denied",
@@ -235,20 +239,23 @@ impl From<crate::client::Error> for Failure {
         match error.cause {
             Cause::Text(_) if kind == Settings => Self::Usage(message.into()),
             Cause::Text(_) => Self::Cluster(message.into()),
-            Cause::Call(outcome) => Self::Cluster(outcome.to_string()),
+            Cause::Call(outcome) => Self::of_call(&outcome, ""),
             Cause::File { action, path, source } => Self::File { action, path, source },
             Cause::Job(_) => Self::Job(message),
         }
     }
 }
 
-/// The message for a request to a cluster. `why` begins with "refused: " if a node answered and refused it.
 #[cfg(feature = "cluster")]
-fn request_error(why: &str) -> String {
-    if why.starts_with("refused: ") {
-        format!("the request was {why}")
-    } else {
-        format!("the request to the cluster failed: {}", why.trim_start_matches("not sent: "))
+impl Failure {
+    /// The failure of a call to a cluster. `suffix` ends its message.
+    pub(crate) fn of_call(outcome: &gristmill_raft::net::Error, suffix: &str) -> Self {
+        use gristmill_raft::net::Error::{NotSent, Refused, Unknown};
+        match outcome {
+            Refused(why) => Self::Rejected(format!("{why}{suffix}")),
+            NotSent(why) => Self::Cluster(format!("{why}{suffix}")),
+            Unknown(_) => Self::Cluster(format!("{outcome}{suffix}")),
+        }
     }
 }
 

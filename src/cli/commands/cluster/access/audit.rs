@@ -56,7 +56,7 @@ pub(super) fn audit(matches: &ArgMatches) -> Result<(), Failure> {
     block_on(async {
         // Only the start of the stream has a deadline, because the log can be arbitrarily long.
         let mut events = answered(client.audit(request)).await?;
-        let failed = |status: tonic::Status| Failure::Cluster(grpc_status::outcome(&status).to_string());
+        let failed = |status: tonic::Status| Failure::of_call(&grpc_status::outcome(&status), "");
         while let Some(event) = events.message().await.map_err(failed)? {
             let line = if json { as_json(&event) } else { as_text(&event) };
             out.write_all(line.as_bytes()).map_err(Error::Stdout)?;

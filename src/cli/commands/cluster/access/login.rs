@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::{Arg, ArgAction, ArgMatches, Command, FromArgMatches as _};
 use gristmill_proto::v1 as api;
 use gristmill_proto::v1::access_client::AccessClient;
+use gristmill_raft::net::Error as Outcome;
 use serde_json::json;
 use tonic::Code;
 
@@ -155,7 +156,7 @@ enum Ended {
     /// The session had already ended.
     Before,
     /// The request failed with this error, so the session may still be valid.
-    Failed(String),
+    Failed(Outcome),
 }
 
 fn end(channel: Client, all: bool) -> Result<Ended, Failure> {
@@ -165,8 +166,8 @@ fn end(channel: Client, all: bool) -> Result<Ended, Failure> {
     Ok(match reply {
         Ok(Ok(answer)) => Ended::Now(answer.into_inner().sessions),
         Ok(Err(status)) if status.code() == Code::Unauthenticated => Ended::Before,
-        Ok(Err(status)) => Ended::Failed(grpc_status::outcome(&status).to_string()),
-        Err(_) => Ended::Failed(format!("no answer within {WITHIN:?}")),
+        Ok(Err(status)) => Ended::Failed(grpc_status::outcome(&status)),
+        Err(_) => Ended::Failed(Outcome::Unknown(format!("no answer within {WITHIN:?}"))),
     })
 }
 
@@ -202,9 +203,8 @@ pub(super) fn logout(program: &str, matches: &ArgMatches) -> Result<(), Failure>
         Ended::Before => format!("logged out of {address}: the session had already ended"),
         Ended::Failed(_) if matches.get_flag("forget") => format!("forgot the session with {address}; {still_valid}"),
         Ended::Failed(why) => {
-            return Err(Failure::Cluster(format!(
-                "{why}; {still_valid}; use --forget to remove its tokens from this machine anyway"
-            )));
+            let advice = format!("; {still_valid}; use --forget to remove its tokens from this machine anyway");
+            return Err(Failure::of_call(&why, &advice));
         }
     };
 

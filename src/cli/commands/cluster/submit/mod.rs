@@ -488,17 +488,17 @@ async fn send(program: &str, channel: &Client, key: &str, spec: api::JobSpec) ->
     let runs_code = spec.app.is_some_and(|app| ["streaming", "python", "mrjob"].contains(&app.name.as_str()));
     Err(match (error.kind(), &error.cause) {
         (ErrorKind::OutputExists, _) => Failure::Refused(ErrorKind::OutputExists, error.message()),
-        (ErrorKind::NoWorker, _) if runs_code => Failure::Cluster(format!(
-            "refused: {error}; workers run streaming and python apps only if started with --processes"
+        (ErrorKind::NoWorker, _) if runs_code => Failure::Rejected(format!(
+            "{error}; workers run streaming and python apps only if started with --processes"
         )),
-        (ErrorKind::NoWorker, _) => Failure::Cluster(format!("refused: {error}")),
+        (ErrorKind::NoWorker, _) => Failure::Rejected(error.to_string()),
         (kind, Cause::Call(Outcome::Refused(_))) => {
             let why = error.message();
             let local = local::explain(program, channel.clone(), &spec.inputs, &why).await;
             Failure::Refused(kind, local.map_or(why, Into::into))
         }
         (kind, Cause::Call(outcome)) if kind != ErrorKind::Unreachable => {
-            Failure::Cluster(format!("{outcome}; to retry without running the job twice, add --submission-key {key}"))
+            Failure::of_call(outcome, &format!("; to retry without running the job twice, add --submission-key {key}"))
         }
         _ => error.into(),
     })
