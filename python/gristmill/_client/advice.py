@@ -115,7 +115,7 @@ def worded(message: Message) -> str:
 
 
 def advice_in(message: Message) -> list[str]:
-    return [words_of(part) for part in message if "advice" in part]
+    return [words_of(part) for part in message if part.get("advice") in WORDS]
 
 
 def invalid_option(flag: str, value: str, why: str) -> str:
