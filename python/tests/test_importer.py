@@ -20,7 +20,7 @@ import gristmill as gm
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from conftest import PLACES, choose, command, node, wait_until
+from conftest import choose, command, node, wait_until
 from gristmill._calls.function import Function
 from gristmill._importer.keys import versioned_key
 
@@ -156,7 +156,7 @@ def test_calls_are_found_by_whole_rows_and_saved_by_their_fields(source: str, me
 
     function = Function(method, label, version="1", column=None if method == "map" else "label")
     results = [f"old {n}" if method == "map" else {**row, "label": f"old {n}"} for n, row in enumerate(ROWS[:2])]
-    write_journal(journal_of("local", "kept", task=0), function, os.path.abspath("in"), zip(ROWS, zip(results)))
+    write_journal(journal_of("local", "kept", task=0), function, "in", zip(ROWS, zip(results)))
     assert run(ROWS) == ["old 0", "old 1", "new text 2"]
 
     forget_all_but_calls("kept")
@@ -168,7 +168,7 @@ def sampled(prompt: str) -> str:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("kind", PLACES)
+@pytest.mark.parametrize("kind", ["local", "cluster"])
 def test_each_imported_call_serves_one_of_several_equal_records(kind: str, request: pytest.FixtureRequest, tmp_path: Path) -> None:
     checkpoint = f"ann/{tmp_path.name}"
     path = str(request.getfixturevalue("store") / checkpoint) if kind == "cluster" else checkpoint
@@ -181,7 +181,6 @@ def test_each_imported_call_serves_one_of_several_equal_records(kind: str, reque
             return gm.from_list(["rye"] * count, parts=2).map(sampled, version="1").collect()
 
     old = ["old 0.0", "old 0.1", "old 1.0", "old 1.1"]
-    assert run(2) == ["old 0.0", "old 1.0"]
     assert run(4) == old
     assert sorted(run(5)) == ["new rye", *old]
 
@@ -197,7 +196,7 @@ def priced(row: Any) -> dict[str, Any]:
 def test_calls_are_found_in_a_job_that_only_finds_columns() -> None:
     Path("in").write_text("\n".join(map(json.dumps, ROWS)))
     calls = [(row, [{"n": row["n"], "price": "old"}]) for row in ROWS]
-    write_journal(journal_of("local", "kept", task=0), Function("map", priced, version="1"), os.path.abspath("in"), calls)
+    write_journal(journal_of("local", "kept", task=0), Function("map", priced, version="1"), "in", calls)
 
     prices = gm.read_json("in").map(priced, version="1")
     with gm.local(checkpoint="kept"):

@@ -80,16 +80,25 @@ class ImportingCalls(SavedCalls):
         return not self.journals and super().look_ahead(first, records)
 
     def take(self, record: Record, position: str = "") -> Outcome | None:
-        # Use up an entry even if an earlier run has imported it. A further equal record would
-        # otherwise get the same result.
         imported = self.take_entry(record, position)
-        outcome = super().take(record, position)
-        if outcome or not imported or not self.is_answer(record, imported):
-            return outcome
+        if not imported or not self.is_answer(record, imported):
+            return super().take(record, position)
 
-        self.save(record, position, imported)
+        # An entry does not say whether its call has used its file's name, so assume that it has.
+        context = tables.POSITION if position else tables.FILE
+        if self.take_copy(record, position, context) != imported.results:
+            self.save(record, position, context, imported)
         self.count_reused(1)
         return imported
+
+    def take_copy(self, record: Record, position: str, context: str) -> list[bytes] | None:
+        """Takes the results that an earlier run has imported, so that no equal record gets them."""
+        for table_id, table in self.listing.usable:
+            if table.context == context:
+                (value,) = self.take_from(table_id, self.arguments_in(table, [record], position))
+                if type(value) is tuple:
+                    return tables.Saved(*value).results
+        return None
 
     def take_entry(self, record: Record, position: str) -> Outcome | None:
         if not self.journals:
@@ -120,10 +129,8 @@ class ImportingCalls(SavedCalls):
             results = [packed(Whole(unpacked(result))) for result in results]
         return Outcome(results, (counts, skips))
 
-    def save(self, record: Record, position: str, outcome: Outcome) -> None:
-        # An entry does not say whether its call has used its file's name or changed its record, so
-        # assume both.
-        context = tables.POSITION if position else tables.FILE
+    def save(self, record: Record, position: str, context: str, outcome: Outcome) -> None:
+        # The call may have changed its record.
         table = self.table._replace(changes_records=self.table.method == "map")
         key = self.key_in(table, record, position)
         tables.save(self.task.streams, tables.NO_TICKET, key, outcome, context)
