@@ -308,7 +308,7 @@ def measure(case: str, commands: dict[str, str], servers: Servers, rounds: int, 
         seconds, processor, peak, _, leader, leader_peak, requests, fetched = map(statistics.median, zip(*own))
         notes = [f"first node: {leader:.2f} processor seconds, {leader_peak:.0f} MiB"] if leader else []
         notes += [f"{requests:.0f} requests, {fetched:.1f} MB fetched"] if requests else []
-        ratios = [a.seconds / b.seconds for a, b in zip(own, first)]
+        ratios = [b.seconds / a.seconds for a, b in zip(own, first)]
         ratio = f"{statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
         stopped = ", stopped" if any(one.was_stopped for one in own) else ""
         print(f"| {case} | {name}{stopped} | {seconds:.3f} | {processor:.2f} | {peak:.0f} | {ratio} | {'; '.join(notes)} |", flush=True)
@@ -329,7 +329,7 @@ def main() -> None:
     arguments = parser.parse_args()
     os.chdir(arguments.folder)
     make_small_inputs()
-    print("| case | command | seconds | processor seconds | peak, MiB | speed of the first command relative to this one | notes |")
+    print("| case | command | seconds | processor seconds | peak, MiB | time of the first command over this one's | notes |")
     for case in arguments.case:
         commands = cases(shlex.quote(arguments.gristmill), shlex.quote(arguments.by_hand))[case]
         with servers_of(case, arguments.gristmill) as servers:
