@@ -108,10 +108,10 @@ mod tests {
             message = message + *advice;
         }
 
-        let kept = fields(&message).unwrap();
+        let kept = fields(&message).unwrap_or_default();
         assert_eq!(kept.advice.len(), limits::ADVICE);
         assert_eq!(kept.path, None);
-        assert_eq!(kept.reason.as_ref().unwrap().len(), limits::FIELD_BYTES);
-        assert!(bounded("cut", Some(kept)).unwrap().advice.is_empty());
+        assert_eq!(kept.reason.as_ref().map(String::len), Some(limits::FIELD_BYTES));
+        assert_eq!(bounded("cut", Some(kept)).map(|cut| cut.advice.len()), Some(0));
     }
 }
