@@ -22,6 +22,9 @@ const MAX_ARGUMENT_LEN: usize = 80;
 /// Maximum number of arguments.
 const MAX_ARGUMENTS: usize = 12;
 
+/// The details of the error for binary input.
+const BINARY: &str = "binary";
+
 /// Parses the arguments, and runs the job if they are valid.
 pub fn run(data: &[u8]) {
     let mut data = Bytes(data);
@@ -40,6 +43,12 @@ pub fn run(data: &[u8]) {
     let text = data.0;
     let expected = outcome(&*job, text, &plain, 1);
     let actual = outcome(&*job, text, &chunked, 2);
+    // Only an input of more than a chunk is examined before the job starts, so another refusal may come first.
+    if let (Err(expected), Err(actual)) = (&expected, &actual)
+        && (expected == BINARY || actual == BINARY)
+    {
+        return;
+    }
     assert_eq!(expected.map(Escaped), actual.map(Escaped), "{} with {format:?}, chunks of {chunk}", app.name());
 }
 
@@ -116,7 +125,7 @@ fn stable_details(error: Error) -> String {
         Error::Ragged { .. } => "ragged".into(),
         Error::Usage(message) => message,
         Error::Setting(message) => message.into(),
-        Error::Binary { .. } => "binary".into(),
+        Error::Binary { .. } => BINARY.into(),
         Error::Read { source, .. } if source.kind() == std::io::ErrorKind::InvalidData => "damaged".into(),
         other => panic!("{other}"),
     }
