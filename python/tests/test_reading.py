@@ -160,10 +160,10 @@ def test_cells_and_casts_read_what_datetime_writes() -> None:
 @pytest.mark.one_version
 def test_no_part_of_a_date_or_a_time_is_dropped() -> None:
     bad = ["2026-03-01T10:00,,", ",10:00+02:00,", ",23:59:60,", ",,2016-12-31T23:59:60Z", ",,2026-03-01T10:00[Asia/Tokyo]"]
-    Path("in.csv").write_text("day,time,at\n" + "\n".join(bad) + "\n,,\n")
+    Path("in.csv").write_text("day,time,at\n" + "\n".join(bad) + "\n2026-03-01,,\n")
     data = gm.read_csv("in.csv", types={"day": date, "time": time, "at": datetime})
     with gm.local(skip_bad_records=len(bad)):
-        assert data.collect() == [{"day": None, "time": None, "at": None}]
+        assert data.collect() == [{"day": date(2026, 3, 1), "time": None, "at": None}]
 
 
 @pytest.mark.slow

@@ -46,7 +46,8 @@ def parsed(text: str) -> str:
         return ""
 
 
-lines = ["[]"] + [line() for _ in range(30_000)]
+# The first lines are plain, or the file would be refused as binary data.
+lines = ["[]"] * 3000 + [line() for _ in range(30_000)]
 with open("in.jsonl", "w", encoding="utf-8", errors="surrogateescape") as file:
     file.writelines(text + chance.choice(("\n", "\r\n", "\n \n")) for text in lines)
 with open("want", "w") as file:
