@@ -11,6 +11,7 @@ use std::ops::Range;
 use super::columns::Columns;
 use super::{Cells, Column, FolderColumn, Group, Level, Outline, ReadAt, Scan, Value};
 use crate::codec::Compression;
+use crate::error::Message;
 
 const ABSENT: &str = "this program was built without Parquet; build it with the feature parquet";
 
@@ -43,7 +44,7 @@ macro_rules! unreachable_methods {
 pub struct Batch(Infallible);
 
 impl Batch {
-    pub fn rows(&self) -> impl ExactSizeIterator<Item = Result<Value<'_>, String>> {
+    pub fn rows(&self) -> impl ExactSizeIterator<Item = Result<Value<'_>, Message>> {
         std::iter::empty()
     }
 
@@ -101,8 +102,8 @@ impl Batch {
         pub fn only(self: &Self, &[u32]) -> Result<Self, String>;
         pub fn is_empty(self: &Self) -> bool;
         pub fn names(self: &Self) -> Vec<&str>;
-        pub fn cells(self: &Self, usize) -> Result<Vec<Value<'_>>, String>;
-        pub fn column(self: &Self, usize) -> Result<Column<'_>, String>;
+        pub fn cells(self: &Self, usize) -> Result<Vec<Value<'_>>, Message>;
+        pub fn column(self: &Self, usize) -> Result<Column<'_>, Message>;
         pub fn unscaled(self: &Self, usize) -> Option<(Vec<Value<'static>>, u8)>;
         pub fn without_labels_of(self: &Self, &std::collections::BTreeSet<String>) -> Self;
         pub fn has_unread_columns(self: &Self) -> bool;
@@ -128,7 +129,7 @@ impl Batch {
         pub fn unpack(self: &Self, &[u8], &[usize]) -> Result<Self, String>;
         pub fn can_be_packed(self: &Self) -> bool;
         pub fn pack(self: &Self, &mut dyn FnMut([&[u8]; 2])) -> Result<(), String>;
-        pub(crate) fn row(self: &Self, usize) -> Result<Value<'_>, String>;
+        pub(crate) fn row(self: &Self, usize) -> Result<Value<'_>, Message>;
         pub(crate) fn describe_types(self: &Self, &[(&str, &str, bool)]) -> Result<Vec<u8>, String>;
         pub(crate) fn bytes(self: &Self) -> usize;
         pub(crate) fn reached(self: &Self) -> u64;
@@ -191,9 +192,9 @@ impl Layout {
     }
 
     unreachable_methods! {
-        pub(crate) fn check(self: &Self, &Value<'_>) -> Result<(), String>;
+        pub(crate) fn check(self: &Self, &Value<'_>) -> Result<(), Message>;
         pub(crate) fn batch_of_row(self: &Self, &Value<'_>) -> Option<Batch>;
-        pub(crate) fn fit(self: &Self, &Batch) -> Result<Batch, (usize, String)>;
+        pub(crate) fn fit(self: &Self, &Batch) -> Result<Batch, (usize, Message)>;
     }
 }
 
