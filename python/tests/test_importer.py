@@ -172,20 +172,21 @@ def sampled(prompt: str) -> str:
 def test_each_imported_call_serves_one_of_several_equal_records(kind: str, request: pytest.FixtureRequest, tmp_path: Path) -> None:
     checkpoint = f"ann/{tmp_path.name}"
     path = str(request.getfixturevalue("store") / checkpoint) if kind == "cluster" else checkpoint
-    for task in range(2):
-        calls = [("rye", [f"old {task}.{n}"]) for n in range(2)]
-        write_journal(journal_of(kind, path, task), Function("map", sampled, version="1"), None, calls)
+    function = Function("map", sampled, version="1")
+    write_journal(journal_of(kind, path, task=0), function, None, [("rye", ["a"]), ("oats", ["b"]), ("oats", ["c"])])
+    write_journal(journal_of(kind, path, task=1), function, None, [("rye", ["d"])])
 
-    def run(count: int) -> list[str]:
+    def run(oats: int) -> list[str]:
+        prompts = ["rye", *["oats"] * oats, "rye", *["spelt"] * oats]
         with choose(kind, request, checkpoint=checkpoint):
-            return gm.from_list(["rye"] * count, parts=2).map(sampled, version="1").collect()
+            answers = gm.from_list(prompts, parts=2).map(sampled, version="1").collect()
+        return [answer for answer in answers if answer != "new spelt"]
 
-    old = ["old 0.0", "old 0.1", "old 1.0", "old 1.1"]
-    assert run(4) == old
-    assert sorted(run(5)) == ["new rye", *old]
+    assert run(oats=1) == ["a", "b", "d"]
+    assert run(oats=3) == ["a", "b", "c", "new oats", "d"]
 
     forget_all_but_calls(path)
-    assert sorted(run(5)) == ["new rye", *old]
+    assert sorted(run(oats=3)) == ["a", "b", "c", "d", "new oats"]
 
 
 def priced(row: Any) -> dict[str, Any]:
