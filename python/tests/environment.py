@@ -1,4 +1,4 @@
-"""Importing this module sets the environment of the package's tests. As a script, it runs a command in that environment.
+"""Importing this module sets the environment of the package's tests.
 
 The tests use the program that `cargo test` has built, with the package as it is now. GRISTMILL_PROGRAM names a program to test with
 its embedded package instead.
@@ -44,6 +44,3 @@ for name in ("GRISTMILL_TOKEN", "GRISTMILL_TOKEN_FILE", "GRISTMILL_MASTER", "GRI
 sys.dont_write_bytecode = True
 if PACKAGE not in sys.path:
     sys.path.insert(0, PACKAGE)
-
-if __name__ == "__main__":
-    os.execvp(sys.argv[1], sys.argv[1:])
