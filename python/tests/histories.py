@@ -40,6 +40,7 @@ INTERRUPTED_SHARE = 0.1
 OUTAGE_SHARE = 0.15
 RERUN_SHARE = 0.15
 RERUN = "run again"
+RENAME = "rename the script"
 TOKEN = re.compile(r"#(\d+)")
 
 
@@ -282,9 +283,9 @@ class History:
         project = step.project
         if self.last:
             earlier, port = self.last
-            if earlier.script_name != project.script_name and port != self.service.port:
-                # The new port is an edit, and a script that is both edited and renamed is refused.
-                self.take(Step(RERUN, earlier))
+            if step.edit != RENAME or port != self.service.port:
+                # A script that is both edited and renamed is refused, and a new port is an edit.
+                project = replace(project, script_name=earlier.script_name)
         self.last = project, self.service.port
 
         self.log.append(step.edit)
