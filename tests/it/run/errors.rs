@@ -135,7 +135,7 @@ fn missing_permissions_have_their_own_exit_code() {
         ("run wordcount secret.txt -o out", "cannot open secret.txt: Permission denied"),
         ("run wordcount closed -o out", "closed: cannot list the folder; check its permissions"),
         ("run wordcount closed/secret.txt -o out", "closed/secret.txt: cannot access the file"),
-        ("run wordcount in.txt -o closed/out", "cannot create a folder in closed: Permission denied (os error 13)\n"),
+        ("run wordcount in.txt -o closed/out", "cannot look up closed/out: Permission denied (os error 13)\n"),
         (
             "run wordcount --inputs-from secret.txt -o out",
             "cannot read the list of inputs secret.txt: Permission denied",
