@@ -113,10 +113,11 @@ def test_delta_lake_and_open_files_in_a_bucket(tmp_path: Path, monkeypatch: pyte
         assert table.version() == 1 and gm.read_dataset(table.to_pyarrow_dataset()).sort_by("id").collect() == ORDERS
 
         pages = write_crawl(Path("crawl"))
-        pa.fs.copy_files("crawl", "s3://lake/ann/crawl")
-        example("crawl.py", "s3://lake/ann/crawl", "pages")
+        pa.fs.copy_files("crawl", "s3://lake/crawl")
+        example("crawl.py", "s3://lake/crawl", "pages")
         assert gm.read_parquet("pages").collect() == pages
         with serving(tmp_path, "lake", "--store=s3://lake"), gm.connect("lake", python=PYTHON, network=True, env=variables):
+            pa.fs.copy_files("crawl", "s3://lake/ann/crawl")
             example("crawl.py", "ann/crawl", "ann/pages")
             assert gm.read_parquet("ann/pages").collect() == pages
             assert gm.read_dataset(table.to_pyarrow_dataset()).sort_by("id").collect() == ORDERS
