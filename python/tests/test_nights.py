@@ -70,7 +70,8 @@ def test_two_writers_that_are_killed_add_each_row_once(table: str, monkeypatch: 
 def test_a_cluster_that_is_killed_adds_each_row_once_beside_another_writer(store: str, monkeypatch: pytest.MonkeyPatch) -> None:
     chance, wanted, address = chance_for(store), [], f"127.0.0.1:{free_port()}"
     at = f"--at={address}"
-    submit = ["submit", "sort", "logs/", "-o", "table", *NIGHTLY, at]
+    # The other writer may be the first, and does not record its inputs.
+    submit = ["submit", "sort", "logs/", "-o", "table", *NIGHTLY, "--already-added=no", at]
     monkeypatch.setenv("GRISTMILL_TIMES", "election=100,lease=3000")
 
     @contextlib.contextmanager
