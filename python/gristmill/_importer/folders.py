@@ -14,7 +14,8 @@ import tempfile
 from typing import Any, Iterable, NamedTuple, Protocol, Sequence
 from weakref import WeakKeyDictionary
 
-NUMBER = "[0-9]+"
+# A name may consist of digits too, but is longer.
+NUMBER = "[0-9]{1,9}"
 NAME = "[0-9a-f]{24}"
 # A journal on a cluster, as STEP-WORK-SOURCE/TASK/ATTEMPT.
 STORED_JOURNAL = "[0-9]+-[a-z]+-[0-9]+/[^/]+/[^/]+"
