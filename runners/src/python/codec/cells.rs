@@ -6,10 +6,10 @@ use std::borrow::Cow;
 use chrono::format::{Parsed, StrftimeItems, parse_and_remainder};
 use chrono::{Datelike as _, NaiveDate, NaiveDateTime, NaiveTime};
 use gristmill_engine::row::{Value, iso};
-use jiter::{NumberAny, NumberInt};
 use serde::Deserialize;
 
 use super::exported::{self, First};
+use super::number::Number;
 
 /// Placeholder characters for two format directives that chrono and `strptime` treat differently, and that we parse
 /// ourselves: `%f` without a preceding point, and `%Z`.
@@ -22,16 +22,6 @@ const MAX_EXPONENT: i32 = 100;
 /// Digits of a fraction of a second, down to nanoseconds.
 pub(super) const FRACTION_DIGITS: usize = 9;
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
-/// A float holds every integer up to this one.
-const MAX_EXACT: u64 = 1 << f64::MANTISSA_DIGITS;
-/// The longest usual float, in bytes. One that is so short cannot be rounded to zero.
-const MAX_USUAL_LEN: usize = 32;
-
-/// See [`Spelling::number`].
-pub(super) enum Number {
-    Int(i64),
-    Float(f64),
-}
 
 /// The type of a column, by its name in Python.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -135,21 +125,11 @@ impl Spelling {
         }
     }
 
-    /// A cell's number, if it has the usual form: that of JSON, without an exponent. A float holds it without loss.
+    /// A cell's number, if it has the usual form.
     #[inline]
     pub(super) fn number(&self, cell: &[u8]) -> Option<Number> {
-        match NumberAny::from_bytes(cell, false).ok()? {
-            // As a float, `-0` keeps its sign.
-            NumberAny::Int(NumberInt::Int(int)) if int.unsigned_abs() <= MAX_EXACT && cell != b"-0" => {
-                Some(Number::Int(int))
-            }
-            NumberAny::Float(float) if self.decimal.is_none_or(|mark| mark == '.') => {
-                let has_exponent = cell.iter().any(|byte| matches!(byte, b'e' | b'E'));
-                let is_usual = float.abs() < MAX_EXACT as f64 && cell.len() <= MAX_USUAL_LEN && !has_exponent;
-                is_usual.then_some(Number::Float(float))
-            }
-            _ => None,
-        }
+        let mark = self.decimal.unwrap_or('.');
+        if mark.is_ascii() { Number::parse(cell, mark as u8) } else { None }
     }
 
     /// Normalises a number: uses `-` and `.` as its sign and decimal separator, and removes thousands separators.

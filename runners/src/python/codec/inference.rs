@@ -10,7 +10,7 @@ use chrono::Timelike as _;
 use gristmill_engine::row::{Value, calendar, iso};
 use serde::Deserialize;
 
-use super::cells::{FRACTION_DIGITS, Kind, Number, Spelling, date_time_value};
+use super::cells::{FRACTION_DIGITS, Kind, Spelling, date_time_value};
 use super::exported::{self, First};
 
 /// The spellings of floats without digits that programs write. Others, such as `Nan` and `INF`, may be names.
@@ -140,10 +140,12 @@ impl Allowed {
     /// `spelling` has the marks of numbers.
     #[inline]
     pub(super) fn by_cell(cell: &[u8], spelling: &Spelling) -> Self {
-        match spelling.number(cell) {
-            Some(Number::Int(_)) => return Self::only(Inferred::Int).with(Inferred::Str).with(Inferred::Float),
-            Some(Number::Float(_)) => return Self::only(Inferred::Float),
-            None => {}
+        if let Some(number) = spelling.number(cell)
+            && !number.is_padded
+            && number.float().is_some()
+        {
+            let float = Self::only(Inferred::Float);
+            return if number.int().is_some() { float.with(Inferred::Int).with(Inferred::Str) } else { float };
         }
 
         match str::from_utf8(cell.trim_ascii()) {

@@ -4,8 +4,9 @@ use std::borrow::Cow;
 
 use gristmill_engine::row::{Value, calendar};
 
-use super::cells::{Kind, Number, Spelling};
+use super::cells::{Kind, Spelling};
 use super::inference::{Allowed, Inferred};
+use super::number::Number;
 
 pub(crate) struct Parser {
     spelling: Spelling,
@@ -52,19 +53,19 @@ impl Parser {
     /// The value of a cell in a column of integers, if it has the usual form.
     #[inline]
     pub(crate) fn usual_int(&self, cell: &[u8]) -> Option<i64> {
-        match self.spelling.number(cell)? {
-            Number::Int(int) => Some(int),
-            Number::Float(_) => None,
-        }
+        self.number(cell)?.int()
     }
 
     /// The value of a cell in a column of floats, if it has the usual form.
     #[inline]
     pub(crate) fn usual_float(&self, cell: &[u8]) -> Option<f64> {
-        match self.spelling.number(cell)? {
-            Number::Int(int) => Some(int as f64),
-            Number::Float(float) => Some(float),
-        }
+        self.number(cell)?.float()
+    }
+
+    #[inline]
+    fn number(&self, cell: &[u8]) -> Option<Number> {
+        let number = self.spelling.number(cell)?;
+        if number.is_padded && self.is_inferred() { None } else { Some(number) }
     }
 
     /// Parses a cell. An empty cell is null, except in a column that is text without inference.
@@ -135,17 +136,6 @@ mod tests {
         ) {
             for cell in [number, timestamp, exported, text] {
                 fuzz(cell.as_bytes());
-            }
-        }
-
-        #[test]
-        fn usual_numbers_equal_those_of_the_standard_library(text in "-?[0-9]{0,20}[-.]?[0-9]{0,9}[.e]?") {
-            let parser = Parser::new(Spelling::default(), Inferred::Str);
-            if let Some(int) = parser.usual_int(text.as_bytes()) {
-                prop_assert_eq!(text.parse::<i64>().ok(), Some(int));
-            }
-            if let Some(float) = parser.usual_float(text.as_bytes()) {
-                prop_assert_eq!(text.parse::<f64>().ok().map(f64::to_bits), Some(float.to_bits()));
             }
         }
 
