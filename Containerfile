@@ -5,7 +5,7 @@
 #
 # `--build-context program=FOLDER` takes the program from that folder and compiles nothing. BASE is a Debian with the C library of
 # RUST, or a newer one.
-ARG RUST=rust:1.95-trixie
+ARG RUST=rust:1.100-trixie
 ARG BASE=debian:trixie-slim
 
 FROM ${RUST} AS build

@@ -22,7 +22,7 @@ export RUST_TEST_THREADS=$(($(nproc) * 2))
 export CI=1
 export CARGO_TERM_COLOR=never
 export GRISTMILL_K8S_TOOLS=$tools/chart
-PATH=$tools/promtool/usr/bin:$PATH
+PATH=$tools/promtool/usr/bin:$tools/node/bin:$PATH
 
 # Put the real python3 before a shim such as pyenv's, which starts several shells at each call.
 if command -v python3 >/dev/null; then

@@ -16,7 +16,7 @@ jobs:
     timeout-minutes: 120
     # The checks install Debian's packages, mount file systems and create networks.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v5

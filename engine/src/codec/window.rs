@@ -33,7 +33,7 @@ impl Windows {
         }
 
         let take = |available: u64| available.checked_sub(bytes - self.share);
-        let taken = self.available.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take);
+        let taken = self.available.try_update(Ordering::Relaxed, Ordering::Relaxed, take);
         if taken.is_err() {
             return false;
         }

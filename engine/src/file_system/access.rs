@@ -123,7 +123,7 @@ impl Access {
 
         for acl in [&mut self.acl, &mut self.default_acl].into_iter().flatten() {
             let entries = acl.get_mut(VERSION_BYTES..).unwrap_or_default();
-            for entry in entries.chunks_exact_mut(ENTRY_BYTES) {
+            for entry in entries.as_chunks_mut::<ENTRY_BYTES>().0 {
                 if let [TAG_OF_OWNING_GROUP, 0, rights, ..] = entry {
                     *rights &= others as u8;
                 }

@@ -365,7 +365,7 @@ impl<'c> Iterator for Records<'c> {
         let record = &self.rest[..len];
         self.rest = &self.rest[len + 1..];
         match record {
-            [line @ .., b'\r'] if self.separators.wanted == [b'\n'] => Some(line),
+            [line @ .., b'\r'] if self.separators.wanted == *b"\n" => Some(line),
             _ => Some(record),
         }
     }

@@ -58,7 +58,7 @@ impl Write for MemoryPart<'_> {
             return file.write(bytes);
         }
 
-        let reserved = self.dataset.room.fetch_update(Relaxed, Relaxed, |room| room.checked_sub(bytes.len() as u64));
+        let reserved = self.dataset.room.try_update(Relaxed, Relaxed, |room| room.checked_sub(bytes.len() as u64));
         if reserved.is_ok() {
             if self.bytes.spare_capacity_mut().len() < bytes.len() {
                 self.bytes.reserve(bytes.len().max(self.dataset.expected));

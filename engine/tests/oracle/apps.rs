@@ -94,7 +94,11 @@ fn stretch(pad: usize, text: &[u8], made: &mut Vec<u8>) {
 
 kind!(
     /// Sum of the lengths of tails.
-    Sum, u64, Fold, |r, _| split(r.bytes).1.len() as u64, |n| n.to_string().into_bytes(),
+    Sum,
+    u64,
+    Fold,
+    |r, _| split(r.bytes).1.len() as u64,
+    |n| n.to_string().into_bytes(),
     fn combine(total: &mut u64, n: u64) -> bool {
         *total += n;
         true
@@ -106,7 +110,11 @@ kind!(
 );
 kind!(
     /// Extents, joined.
-    Joined, Extent, Fold, |r, _| extent(r), |e| {
+    Joined,
+    Extent,
+    Fold,
+    |r, _| extent(r),
+    |e| {
         let mut out = vec![0; Extent::SIZE];
         e.write(&mut out);
         out
@@ -121,7 +129,11 @@ kind!(
 );
 kind!(
     /// Only the key, no matter how often it occurs.
-    Seen, (), Fold, |_, _| (), |()| Vec::new(),
+    Seen,
+    (),
+    Fold,
+    |_, _| (),
+    |()| Vec::new(),
     fn combine(_: &mut (), _: ()) -> bool {
         true
     },
@@ -131,11 +143,19 @@ kind!(
 );
 kind!(
     /// The position of each record.
-    Places, (u32, f64), Group, |r, _| (r.input, r.offset as f64), |p| format!("{p:?}").into_bytes()
+    Places,
+    (u32, f64),
+    Group,
+    |r, _| (r.input, r.offset as f64),
+    |p| format!("{p:?}").into_bytes()
 );
 kind!(
     /// The inputs that hold a key. Adjacent equal values are combined.
-    Inputs, u32, Group, |r, _| r.input, |n| n.to_string().into_bytes(),
+    Inputs,
+    u32,
+    Group,
+    |r, _| r.input,
+    |n| n.to_string().into_bytes(),
     fn combine(last: &mut u32, input: u32) -> bool {
         *last == input
     },
@@ -146,32 +166,52 @@ kind!(
 );
 kind!(
     /// No value. The output has a `|` for each emitted pair.
-    Strokes, (), Group, |_, _| (), |()| b"|".to_vec()
+    Strokes,
+    (),
+    Group,
+    |_, _| (),
+    |()| b"|".to_vec()
 );
 kind!(
     /// Tails that refer to the chunk's bytes.
-    Tails, Bytes, Group, |r, _| split(r.bytes).1, <[u8]>::to_vec
+    Tails,
+    Bytes,
+    Group,
+    |r, _| split(r.bytes).1,
+    <[u8]>::to_vec
 );
 kind!(
     /// Tails that the app builds in its own buffer.
-    MadeTails, Bytes, Group, |r, made| {
+    MadeTails,
+    Bytes,
+    Group,
+    |r, made| {
         stretch(r.bytes.len() % 3, split(r.bytes).1, made);
         made
-    }, <[u8]>::to_vec
+    },
+    <[u8]>::to_vec
 );
 kind!(
     /// Values so long that one batch of pairs exceeds a thread's budget at the smallest memory limit.
-    MiddleTails, Bytes, Group, |r, made| {
+    MiddleTails,
+    Bytes,
+    Group,
+    |r, made| {
         stretch(5000, r.bytes, made);
         made
-    }, |v| v[..v.len() - 4990].to_vec()
+    },
+    |v| v[..v.len() - 4990].to_vec()
 );
 kind!(
     /// Long values made from a few bytes of input, to fill memory.
-    LongTails, Bytes, Group, |r, made| {
+    LongTails,
+    Bytes,
+    Group,
+    |r, made| {
         stretch(100_000, r.bytes, made);
         made
-    }, |v| v[..v.len() - 99_990].to_vec()
+    },
+    |v| v[..v.len() - 99_990].to_vec()
 );
 kind!(SortedKeys, (), Sort, |_, _| (), |()| b"|".to_vec());
 kind!(SortedPlaces, u64, Sort, |r, _| u64::from(r.input) << 32 | r.offset, |n| n.to_string().into_bytes());
@@ -188,10 +228,14 @@ kind!(
 );
 kind!(
     /// Like [`LongTails`].
-    SortedLong, Bytes, Sort, |r, made| {
+    SortedLong,
+    Bytes,
+    Sort,
+    |r, made| {
         stretch(100_000, r.bytes, made);
         made
-    }, |v| v[..v.len() - 99_990].to_vec()
+    },
+    |v| v[..v.len() - 99_990].to_vec()
 );
 
 /// Memory that holds the emitted keys.

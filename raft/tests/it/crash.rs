@@ -80,7 +80,7 @@ fn live(folder: &Path, moment: Moment, journal: Option<&PathBuf>) -> Life {
     let mut rest = String::new();
     out.read_to_string(&mut rest).unwrap();
     // The last line may be incomplete. It then counts as not acknowledged.
-    let whole = &rest[..rest.rfind('\n').map_or(0, |end| end)];
+    let whole = &rest[..rest.rfind('\n').unwrap_or(0)];
     let acknowledged = whole.lines().filter_map(|line| line.strip_prefix("ack ")).flat_map(numbers).collect();
     Life { term, have, acknowledged }
 }

@@ -7,11 +7,7 @@ use std::path::PathBuf;
 
 pub(crate) fn program(name: &str) -> PathBuf {
     let test = std::env::current_exe().unwrap();
-    let program = test.parent().and_then(|deps| deps.parent()).unwrap().join("examples").join(name);
-    assert!(
-        program.exists(),
-        "{} is missing: build it by `cargo build -p gristmill-raft --examples`",
-        program.display()
-    );
-    program
+    let mut candidates = test.ancestors().map(|folder| folder.join("examples").join(name));
+    let program = candidates.find(|program| program.is_file());
+    program.unwrap_or_else(|| panic!("{name} is missing: build it by `cargo build -p gristmill-raft --examples`"))
 }

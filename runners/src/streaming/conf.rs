@@ -27,11 +27,11 @@ struct Property {
 
 impl Property {
     /// Sets the field named `field`, from an XML attribute or child element.
-    fn set(&mut self, field: &[u8], text: &str) {
+    fn set(&mut self, field: &str, text: &str) {
         match field {
-            b"name" => self.name = text.trim().into(),
-            b"value" => self.value = Some(text.into()),
-            b"final" => self.is_final = text == "true",
+            "name" => self.name = text.trim().into(),
+            "value" => self.value = Some(text.into()),
+            "final" => self.is_final = text == "true",
             _ => {}
         }
     }
@@ -129,25 +129,25 @@ fn parse(reader: &mut Reader<&[u8]>) -> Result<Vec<Property>, Box<dyn std::error
         match reader.read_event()? {
             Event::Start(tag) => {
                 match tag.local_name().as_ref() {
-                    b"configuration" => {}
+                    "configuration" => {}
                     _ if depth == 0 => return Err("the outer element must be <configuration>".into()),
-                    b"include" => return Err("xi:include is not supported; give that file with another -conf".into()),
-                    b"property" => property = of_attributes(&tag)?,
+                    "include" => return Err("xi:include is not supported; give that file with another -conf".into()),
+                    "property" => property = of_attributes(&tag)?,
                     _ => {}
                 }
                 text.clear();
                 depth += 1;
             }
-            Event::Text(part) => text += &part.xml10_content()?,
-            Event::CData(part) => text += &part.xml10_content()?,
+            Event::Text(part) => text += &part.xml10_content(),
+            Event::CData(part) => text += &part.xml10_content(),
             Event::GeneralRef(name) => {
-                let entity = format!("&{};", name.decode()?);
+                let entity = format!("&{};", &*name);
                 text += &escape::unescape(&entity)?;
             }
             Event::End(tag) => {
                 match tag.local_name().as_ref() {
-                    b"property" if property.name.contains('=') => return Err("a name must not contain '='".into()),
-                    b"property" if !property.name.is_empty() => {
+                    "property" if property.name.contains('=') => return Err("a name must not contain '='".into()),
+                    "property" if !property.name.is_empty() => {
                         properties.push(property);
                         property = Property::default();
                     }

@@ -243,8 +243,11 @@ fn of_module(module: &[u8]) -> Result<Vec<u8>, String> {
     let package = resolve.push_str("app.wit", &wit).map_err(|e| failed(&e))?;
     let world = resolve.select_world(&[package], Some("app")).map_err(|e| failed(&e))?;
     let mut bytes = module.to_vec();
-    embed_component_metadata(&mut bytes, &resolve, world, StringEncoding::UTF8).map_err(|e| failed(&e))?;
-    let encoder = ComponentEncoder::default().module(&bytes).map_err(|e| failed(&format!("{e:#}")))?;
+    let has_canonical_names = false;
+    embed_component_metadata(&mut bytes, &resolve, world, StringEncoding::UTF8, has_canonical_names)
+        .map_err(|e| failed(&e))?;
+    let mut encoder = ComponentEncoder::default();
+    encoder.module(&bytes).map_err(|e| failed(&format!("{e:#}")))?;
     encoder.validate(true).encode().map_err(|e| failed(&format!("{e:#}")))
 }
 

@@ -12,7 +12,7 @@ use std::ptr;
 
 use rustix::io::Errno;
 use rustix::mm::{Advice, MapFlags, MprotectFlags, ProtFlags, madvise, mmap_anonymous, mprotect, munmap};
-use wasmtime::{LinearMemory, MemoryCreator, MemoryType};
+use wasmtime::{Error, LinearMemory, MemoryCreator, MemoryRequest};
 
 /// Bytes of a huge page.
 const HUGE: usize = 2 << 20;
@@ -24,18 +24,12 @@ pub(super) struct HugePages;
 // SAFETY: `new_memory` returns `minimum` zeroed bytes that never move. They lie in a reservation that nothing else
 // maps, and that covers at least the requested capacity and guard.
 unsafe impl MemoryCreator for HugePages {
-    fn new_memory(
-        &self,
-        _: MemoryType,
-        minimum: usize,
-        _: Option<usize>,
-        reserved: Option<usize>,
-        guard: usize,
-    ) -> Result<Box<dyn LinearMemory>, String> {
-        let capacity = reserved.unwrap_or(minimum).max(minimum).next_multiple_of(PAGE);
-        let memory = Reserved::new(capacity, guard);
-        let mut memory = memory.map_err(|e| format!("cannot reserve memory for an app: {e}"))?;
-        memory.grow(minimum).map_err(|e| format!("cannot allocate {minimum} bytes of memory: {e}"))?;
+    fn new_memory(&self, request: &MemoryRequest<'_>) -> wasmtime::Result<Box<dyn LinearMemory>> {
+        let minimum = request.minimum();
+        let capacity = request.reserved_size_in_bytes().max(minimum).next_multiple_of(PAGE);
+        let memory = Reserved::new(capacity, request.guard_size_in_bytes());
+        let mut memory = memory.map_err(|e| Error::msg(format!("cannot reserve memory for an app: {e}")))?;
+        memory.grow(minimum).map_err(|e| Error::msg(format!("cannot allocate {minimum} bytes of memory: {e}")))?;
         Ok(Box::new(memory))
     }
 }
@@ -105,7 +99,7 @@ unsafe impl LinearMemory for Reserved {
     }
 
     fn grow_to(&mut self, size: usize) -> wasmtime::Result<()> {
-        self.grow(size).map_err(|e| wasmtime::Error::msg(format!("cannot grow memory to {size} bytes: {e}")))
+        self.grow(size).map_err(|e| Error::msg(format!("cannot grow memory to {size} bytes: {e}")))
     }
 
     fn as_ptr(&self) -> *mut u8 {

@@ -31,7 +31,7 @@ impl App for WordCount {
 
             while edges != 0 {
                 let offset = n * 64 + edges.trailing_zeros() as usize;
-                let lowest_edge = edges & edges.wrapping_neg();
+                let lowest_edge = edges.isolate_lowest_one();
                 if ends & lowest_edge != 0 {
                     self.words.add(records, (start, offset), 1, out);
                 } else {

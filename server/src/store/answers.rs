@@ -100,24 +100,24 @@ fn without_odd_keys(page: &[u8]) -> Result<(Bytes, OddKeys), quick_xml::Error> {
         let position = reader.buffer_position() as usize;
         match reader.read_event()? {
             Event::Start(tag) => match tag.name().as_ref() {
-                b"Contents" | b"Blob" | b"CommonPrefixes" | b"BlobPrefix" => {
+                "Contents" | "Blob" | "CommonPrefixes" | "BlobPrefix" => {
                     entry_start = position;
                     key = None;
                     length = None;
                 }
-                b"Key" | b"Name" | b"Prefix" if key.is_none() => {
-                    let text = reader.read_text(tag.name())?.decode()?.into_owned();
+                "Key" | "Name" | "Prefix" if key.is_none() => {
+                    let text = reader.read_text(tag.name())?;
                     key = Some(unescape(&text)?.into_owned());
                 }
-                b"Size" | b"Content-Length" if length.is_none() => {
-                    length = Some(reader.read_text(tag.name())?.decode()?.into_owned());
+                "Size" | "Content-Length" if length.is_none() => {
+                    length = Some(reader.read_text(tag.name())?.to_string());
                 }
                 _ => {}
             },
             Event::End(tag) => {
                 let is_prefix = match tag.name().as_ref() {
-                    b"Contents" | b"Blob" => false,
-                    b"CommonPrefixes" | b"BlobPrefix" => true,
+                    "Contents" | "Blob" => false,
+                    "CommonPrefixes" | "BlobPrefix" => true,
                     _ => continue,
                 };
                 let Some(key) = key.take() else { continue };

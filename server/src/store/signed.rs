@@ -246,9 +246,9 @@ fn element(xml: &str, name: &str) -> Option<String> {
     let mut reader = quick_xml::Reader::from_str(xml);
     loop {
         match reader.read_event().ok()? {
-            Event::Start(tag) if tag.name().as_ref() == name.as_bytes() => {
+            Event::Start(tag) if tag.name().as_ref() == name => {
                 let content = reader.read_text(tag.name()).ok()?;
-                return Some(content.decode().ok()?.into_owned());
+                return Some(content.to_string());
             }
             Event::Eof => return None,
             _ => {}

@@ -2,7 +2,7 @@
 
 use gristmill_cluster::control::rights::RIGHTS;
 use gristmill_proto::v1 as api;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{Sections, Visitor, encoded, time};
 
@@ -119,7 +119,7 @@ pub(crate) struct RefusedUser<'f> {
 }
 
 /// The form that adds a user.
-pub(crate) fn add_user(roles: &[api::Role], visitor: &Visitor, refused: Option<&RefusedUser<'_>>) -> Markup {
+pub(crate) fn add_user(roles: &[api::Role], visitor: &Visitor, refused: Option<&RefusedUser<'_>>) -> Html {
     let name = refused.map(|refused| refused.name);
     let role = refused.map_or("user", |refused| refused.role);
     let would_inherit = refused.is_some_and(|refused| refused.would_inherit);
@@ -167,7 +167,7 @@ fn last_administrator<'u>(users: &'u [api::User], roles: &[api::Role]) -> Option
 }
 
 /// Offers the roles that the visitor may grant.
-fn role_select(roles: &[api::Role], chosen: &str, visitor: &Visitor) -> Markup {
+fn role_select(roles: &[api::Role], chosen: &str, visitor: &Visitor) -> Html {
     html! {
         select name="role" {
             option value="" selected[chosen.is_empty()] { "none" }
@@ -191,7 +191,7 @@ impl UserTable<'_> {
         self.visitor.may("users.manage") && role.is_none_or(|role| has_rights_of(self.visitor, role))
     }
 
-    fn row(&self, user: &api::User) -> Markup {
+    fn row(&self, user: &api::User) -> Html {
         let visitor = self.visitor;
         let may_revoke = self.may_manage(user) && self.last_administrator != Some(user.name.as_str());
         let may_reset = self.may_manage(user) && user.name != visitor.name;

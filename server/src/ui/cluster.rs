@@ -1,7 +1,7 @@
 //! Pages for masters, workers and worker pools.
 
 use gristmill_proto::v1 as api;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{Sections, Visitor, duration, encoded, size};
 use gristmill_engine::sizes::{counted, grouped};
@@ -57,7 +57,7 @@ fn entries(n: u64) -> String {
     format!("{} {}", grouped(n), if n == 1 { "entry" } else { "entries" })
 }
 
-fn master_row(master: &api::MasterStatus, applied: u64) -> Markup {
+fn master_row(master: &api::MasterStatus, applied: u64) -> Html {
     let role = match (master.leader, master.voter) {
         (true, _) => "leader",
         (false, true) => "voter",
@@ -149,7 +149,7 @@ pub(crate) fn workers(workers: &[api::Worker], pools: &[api::Pool], visitor: &Vi
     vec![("workers", list), ("pools", pools)]
 }
 
-fn worker_row(worker: &api::Worker, visitor: &Visitor) -> Markup {
+fn worker_row(worker: &api::Worker, visitor: &Visitor) -> Html {
     let api::Worker { name, pool, .. } = worker;
     let is_in_pool = !pool.is_empty();
     let url = |action| format!("/ui/workers/{}/{action}", encoded(name));
@@ -197,7 +197,7 @@ fn worker_row(worker: &api::Worker, visitor: &Visitor) -> Markup {
 }
 
 /// Three cells of a worker's row: its busy cores, its used memory and its free scratch space.
-fn load(load: Option<api::WorkerLoad>) -> Markup {
+fn load(load: Option<api::WorkerLoad>) -> Html {
     let Some(load) = load else { return html! { td colspan="3" {} } };
     let busy_cores = f64::from(load.busy_millicores) / 1e3;
     html! {
@@ -213,7 +213,7 @@ fn load(load: Option<api::WorkerLoad>) -> Markup {
     }
 }
 
-fn pools(pools: &[api::Pool], visitor: &Visitor) -> Markup {
+fn pools(pools: &[api::Pool], visitor: &Visitor) -> Html {
     html! {
         h2 { "Pools" }
         @for pool in pools {
@@ -235,7 +235,7 @@ fn pools(pools: &[api::Pool], visitor: &Visitor) -> Markup {
     }
 }
 
-fn scaling_forms(pool: &api::Pool, visitor: &Visitor) -> Markup {
+fn scaling_forms(pool: &api::Pool, visitor: &Visitor) -> Html {
     let url = |action| format!("/ui/pools/{}/{action}", encoded(&pool.name));
     html! {
         form.filter method="post" action=(url("set")) {

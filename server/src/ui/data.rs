@@ -5,7 +5,7 @@ use gristmill_cluster::store::Name;
 use gristmill_engine::output::commit::SUCCESS;
 use gristmill_engine::output::table::Table;
 use gristmill_proto::v1 as api;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{Sections, Visitor, encoded, size, time};
 use gristmill_engine::sizes::counted;
@@ -87,7 +87,7 @@ pub(crate) fn sections(listing: &Listing<'_>, visitor: &Visitor) -> Sections {
     vec![("folder", title(listing, visitor)), ("upload", forms), ("files", entries(listing, visitor))]
 }
 
-fn title(listing: &Listing<'_>, visitor: &Visitor) -> Markup {
+fn title(listing: &Listing<'_>, visitor: &Visitor) -> Html {
     let Listing { folder, page, table, .. } = *listing;
     let can_be_input = !folder.is_empty() && listing.has_entries();
     html! {
@@ -110,7 +110,7 @@ fn title(listing: &Listing<'_>, visitor: &Visitor) -> Markup {
     }
 }
 
-fn partition_note(listing: &Listing<'_>, table: &Table) -> Markup {
+fn partition_note(listing: &Listing<'_>, table: &Table) -> Html {
     let output = &listing.page.output;
     let rows = listing.folder.strip_prefix(output).and_then(|path| rows_below(table, path));
     html! {
@@ -121,7 +121,7 @@ fn partition_note(listing: &Listing<'_>, table: &Table) -> Markup {
 }
 
 /// Breadcrumbs for a folder or a file, with a link to each enclosing folder.
-fn breadcrumbs(name: &str) -> Markup {
+fn breadcrumbs(name: &str) -> Html {
     let file_start = name.rfind('/').map_or(0, |slash| slash + 1);
     let (folder, file) = name.split_at(file_start);
     let mut parts = Vec::new();
@@ -164,7 +164,7 @@ fn may_write(visitor: &Visitor, name: &str) -> bool {
 }
 
 /// The forms that upload files and create a folder. `assets/data.js` fills in the question and the report.
-fn upload(folder: &str, target: &str, visitor: &Visitor) -> Markup {
+fn upload(folder: &str, target: &str, visitor: &Visitor) -> Html {
     html! {
         @if target != folder {
             p { "New files and folders go to " strong { (target) } }
@@ -193,7 +193,7 @@ fn upload(folder: &str, target: &str, visitor: &Visitor) -> Markup {
     }
 }
 
-fn entries(listing: &Listing<'_>, visitor: &Visitor) -> Markup {
+fn entries(listing: &Listing<'_>, visitor: &Visitor) -> Html {
     let Listing { folder, page, is_first_page, .. } = *listing;
     html! {
         @if listing.has_entries() {
@@ -219,7 +219,7 @@ fn entries(listing: &Listing<'_>, visitor: &Visitor) -> Markup {
     }
 }
 
-fn table(listing: &Listing<'_>, visitor: &Visitor) -> Markup {
+fn table(listing: &Listing<'_>, visitor: &Visitor) -> Html {
     let short_name = |name: &str| name.strip_prefix(listing.folder).unwrap_or(name).to_string();
     html! {
         div.scrolls {
@@ -267,7 +267,7 @@ fn table(listing: &Listing<'_>, visitor: &Visitor) -> Markup {
 }
 
 /// The button that removes a file, or a folder if the name ends in '/'. Nothing if that is not possible.
-fn remove_button(listing: &Listing<'_>, name: &str, visitor: &Visitor) -> Markup {
+fn remove_button(listing: &Listing<'_>, name: &str, visitor: &Visitor) -> Html {
     html! {
         @if may_write(visitor, name) {
             @if let Some(question) = listing.removal_question(name) {

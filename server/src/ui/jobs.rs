@@ -2,7 +2,7 @@
 
 use gristmill_engine::sizes::{counted, grouped};
 use gristmill_proto::v1 as api;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{Sections, data, duration, encoded, time};
 pub(crate) use crate::trace::names::name;
@@ -72,7 +72,7 @@ pub(crate) fn short_id(id: &str) -> &str {
 }
 
 /// A job's state, as a coloured label.
-pub(super) fn badge(job: &api::JobStatus) -> Markup {
+pub(super) fn badge(job: &api::JobStatus) -> Html {
     let state = state(job);
     html! {
         span class=(format!("badge {state}")) { (state) }
@@ -80,7 +80,7 @@ pub(super) fn badge(job: &api::JobStatus) -> Markup {
 }
 
 /// Renders an input or an output.
-pub(super) fn path(name: &str) -> Markup {
+pub(super) fn path(name: &str) -> Html {
     html! {
         @if is_temporary(name) {
             span.id title=(name) { "held for Python" }
@@ -91,7 +91,7 @@ pub(super) fn path(name: &str) -> Markup {
 }
 
 /// Renders a job's first input, followed by "and N more" if it has others.
-pub(super) fn inputs(spec: &api::JobSpec) -> Markup {
+pub(super) fn inputs(spec: &api::JobSpec) -> Html {
     html! {
         @if let Some((first, rest)) = spec.inputs.split_first() {
             (path(first))
@@ -176,7 +176,7 @@ pub(crate) fn sections(jobs: &api::ListJobsResponse, wanted: &JobFilter, now_ms:
     vec![("filter", filter(wanted)), ("jobs", list)]
 }
 
-fn filter(wanted: &JobFilter) -> Markup {
+fn filter(wanted: &JobFilter) -> Html {
     let url_with_state = |state: &str| {
         let filter = JobFilter { state: state.into(), ..wanted.clone() };
         format!("/ui/?{}", filter.query(""))
@@ -201,7 +201,7 @@ fn filter(wanted: &JobFilter) -> Markup {
 }
 
 /// A hint that a running job needs attention. Its own page has the details.
-fn trouble(job: &api::JobStatus) -> Markup {
+fn trouble(job: &api::JobStatus) -> Html {
     let failed_calls = job.functions.iter().map(|function| function.failed).fold(0, u64::saturating_add);
     html! {
         @if let Some(notice) = job.notices.first() {
@@ -212,7 +212,7 @@ fn trouble(job: &api::JobStatus) -> Markup {
     }
 }
 
-fn row(job: &api::JobStatus, now_ms: u64) -> Markup {
+fn row(job: &api::JobStatus, now_ms: u64) -> Html {
     let ended = if job.ended_ms > 0 { job.ended_ms } else { now_ms };
     let output = job.spec.as_ref().map_or("", |spec| &spec.output);
 

@@ -20,7 +20,7 @@ pub(crate) mod table;
 #[cfg(test)]
 mod tests;
 
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::dates::date;
@@ -63,7 +63,7 @@ impl Visitor {
 }
 
 /// Sections of a page, by the ids of their elements.
-pub(crate) type Sections = Vec<(&'static str, Markup)>;
+pub(crate) type Sections = Vec<(&'static str, Html)>;
 
 pub(crate) struct Page {
     pub(crate) title: String,
@@ -125,7 +125,7 @@ impl Page {
 }
 
 /// HTML elements in the head of every page.
-pub(crate) fn head(title: &str) -> Markup {
+pub(crate) fn head(title: &str) -> Html {
     html! {
         meta charset="utf-8";
         meta name="viewport" content="width=device-width, initial-scale=1";
@@ -134,7 +134,7 @@ pub(crate) fn head(title: &str) -> Markup {
     }
 }
 
-pub(crate) fn sections(sections: &Sections) -> Markup {
+pub(crate) fn sections(sections: &Sections) -> Html {
     html! {
         @for (id, section) in sections {
             section id=(id) { (section) }
@@ -142,7 +142,7 @@ pub(crate) fn sections(sections: &Sections) -> Markup {
     }
 }
 
-fn navigation(tab: &str, visitor: &Visitor) -> Markup {
+fn navigation(tab: &str, visitor: &Visitor) -> Html {
     html! {
         a.brand href="/ui/" { "Gristmill" }
         @if visitor.tabs().next().is_some() {
@@ -166,7 +166,7 @@ fn navigation(tab: &str, visitor: &Visitor) -> Markup {
 }
 
 /// Explains why a request failed.
-pub(crate) fn trouble(title: &str, message: &str, next_step: &str) -> Markup {
+pub(crate) fn trouble(title: &str, message: &str, next_step: &str) -> Html {
     html! {
         h1 { (title) }
         p.trouble role="alert" { (message) }
@@ -178,7 +178,7 @@ pub(crate) fn trouble(title: &str, message: &str, next_step: &str) -> Markup {
 }
 
 /// Renders a time in UTC. The page's script converts it to the viewer's time zone.
-pub(crate) fn time(ms: u64) -> Markup {
+pub(crate) fn time(ms: u64) -> Html {
     let text = date(ms);
     html! {
         @if ms > 0 {

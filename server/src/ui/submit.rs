@@ -5,7 +5,7 @@ use std::fmt;
 use gristmill_cluster::control::limits;
 use gristmill_engine::task::plan::MAX_TASKS;
 use gristmill_proto::v1 as api;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{Sections, Visitor};
 
@@ -144,7 +144,7 @@ pub(crate) fn sections(
     vec![("form", fields)]
 }
 
-fn app_select(form: &Form, apps: &[api::AppInfo], pushed: &[api::PushedApp]) -> Markup {
+fn app_select(form: &Form, apps: &[api::AppInfo], pushed: &[api::PushedApp]) -> Html {
     let code_kind = |name: &str| CODE_APPS.iter().find(|(code, _)| *code == name);
     let is_built_in = |app: &&api::AppInfo| code_kind(&app.name).is_none() && app.name != MRJOB;
     html! {
@@ -174,7 +174,7 @@ fn app_select(form: &Form, apps: &[api::AppInfo], pushed: &[api::PushedApp]) -> 
     }
 }
 
-fn app_fields(form: &Form) -> Markup {
+fn app_fields(form: &Form) -> Html {
     html! {
         label {
             (Field::Files.label())
@@ -190,7 +190,7 @@ fn app_fields(form: &Form) -> Markup {
     }
 }
 
-fn input_and_output(form: &Form) -> Markup {
+fn input_and_output(form: &Form) -> Html {
     html! {
         label {
             (Field::Inputs.label())
@@ -227,7 +227,7 @@ fn input_and_output(form: &Form) -> Markup {
     }
 }
 
-fn more_options(form: &Form) -> Markup {
+fn more_options(form: &Form) -> Html {
     let texts = [&form.format, &form.encoding, &form.bad_records, &form.compress];
     let is_filled = texts.iter().any(|text| !text.is_empty()) || form.allow_empty.is_some();
     html! {
@@ -259,7 +259,7 @@ fn more_options(form: &Form) -> Markup {
     }
 }
 
-fn text_field(field: Field, value: &str, placeholder: &str, hint: &str) -> Markup {
+fn text_field(field: Field, value: &str, placeholder: &str, hint: &str) -> Html {
     html! {
         label {
             (field.label())

@@ -4,7 +4,7 @@
 use gristmill_engine::convert::Glimpse;
 use gristmill_engine::output::table::{State, Summary};
 use gristmill_engine::sizes::{counted, grouped};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::jobs::short_id;
 use super::{encoded, size, time};
@@ -13,7 +13,7 @@ use super::{encoded, size, time};
 const COMMITS: usize = 10;
 
 /// `glimpse` has the first rows, or why they cannot be read.
-pub(crate) fn overview(state: &State, glimpse: &Result<Glimpse, String>) -> Markup {
+pub(crate) fn overview(state: &State, glimpse: &Result<Glimpse, String>) -> Html {
     html! {
         p #totals {
             (counted(state.rows, "row")) " of " (state.format) ", " (size(state.bytes)) " in "
@@ -29,7 +29,7 @@ pub(crate) fn overview(state: &State, glimpse: &Result<Glimpse, String>) -> Mark
     }
 }
 
-pub(crate) fn rows(glimpse: &Result<Glimpse, String>) -> Markup {
+pub(crate) fn rows(glimpse: &Result<Glimpse, String>) -> Html {
     let glimpse = match glimpse {
         Ok(glimpse) => glimpse,
         Err(why) => return html! { p.notice { "The first rows cannot be shown: " (why) } },
@@ -69,7 +69,7 @@ pub(crate) fn rows(glimpse: &Result<Glimpse, String>) -> Markup {
     }
 }
 
-fn commits(commits: &[Summary]) -> Markup {
+fn commits(commits: &[Summary]) -> Html {
     html! {
         h2 { "Latest commits" }
         div.scrolls {

@@ -112,7 +112,7 @@ impl Step {
             }
             Self::Fail(failures) => {
                 let copied = last.map(move |word, n, out: &mut Out<'_>| {
-                    let decremented = failures.fetch_update(Relaxed, Relaxed, |remaining| remaining.checked_sub(1));
+                    let decremented = failures.try_update(Relaxed, Relaxed, |remaining| remaining.checked_sub(1));
                     if decremented.is_ok() {
                         // Unlike `panic!`, `resume_unwind` does not print a message.
                         std::panic::resume_unwind(Box::new(OUTAGE));

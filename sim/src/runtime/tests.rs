@@ -34,7 +34,7 @@ fn busy(seed: u64) -> (u64, u64) {
                 for _ in 0..20 {
                     let drawn = rand::Rng::next_u64(&mut Rt::thread_rng());
                     Rt::sleep(Duration::from_micros(drawn % 100)).await;
-                    sum.fetch_update(SeqCst, SeqCst, |sum| Some(sum.wrapping_mul(31) ^ n)).unwrap();
+                    sum.try_update(SeqCst, SeqCst, |sum| Some(sum.wrapping_mul(31) ^ n)).unwrap();
                 }
             })
         };

@@ -318,23 +318,13 @@ fn the_interface_in_the_docs_is_current() {
     assert!(page.contains(&std::fs::read_to_string(root.join("runners/src/wasm/app.wit")).unwrap()));
 }
 
-/// A command for a Rust tool. Prefers the toolchain in the tools folder, which CI installs if rustup cannot add the
-/// target, and falls back to the one in `PATH`.
-fn rust(tool: &str) -> Command {
-    let own = crate::tools::folder().join("rust/bin");
-    let usual = std::env::var_os("PATH").unwrap_or_default();
-    let path = std::env::join_paths(std::iter::once(own).chain(std::env::split_paths(&usual))).unwrap();
-    let mut command = Command::new(tool);
-    command.env("PATH", path).current_dir(env!("CARGO_MANIFEST_DIR"));
-    command
-}
-
 #[test]
 #[ignore = "needs Rust's target wasm32-unknown-unknown"]
 fn the_example_in_rust_counts_words() {
     let f = folder(TEXT);
     let target = f.path().join("target");
-    let made = rust("cargo")
+    let made = Command::new("cargo")
+        .current_dir(env!("CARGO_MANIFEST_DIR"))
         .args(["build", "--release", "--locked", "--offline", "-p", "gristmill-guest", "--example", "wordcount"])
         .args(["--target", "wasm32-unknown-unknown", "--target-dir"])
         .arg(&target)

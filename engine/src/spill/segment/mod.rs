@@ -124,8 +124,8 @@ impl Totals {
     fn to_footer(self) -> [u8; FOOTER_LEN] {
         let mut footer = [0; FOOTER_LEN];
         let counts = [self.records, self.keys, self.raw_bytes, self.blocks, self.blocks_len];
-        for (field, count) in footer.chunks_exact_mut(8).zip(counts) {
-            field.copy_from_slice(&count.to_le_bytes());
+        for (field, count) in footer.as_chunks_mut().0.iter_mut().zip(counts) {
+            *field = count.to_le_bytes();
         }
 
         footer[BLOCKS_CRC_AT..CRC_AT].copy_from_slice(&self.blocks_crc.to_le_bytes());

@@ -184,7 +184,7 @@ impl Pool {
     pub(crate) fn put(&self, interpreter: Interpreter) {
         if !self.is_resident {
             let increment_below_limit = |idle| if idle < *CORES { Some(idle + 1) } else { None };
-            let counted = IDLE.fetch_update(Ordering::Relaxed, Ordering::Relaxed, increment_below_limit);
+            let counted = IDLE.try_update(Ordering::Relaxed, Ordering::Relaxed, increment_below_limit);
             if counted.is_err() {
                 return;
             }

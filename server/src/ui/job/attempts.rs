@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 
 use gristmill_engine::sizes::{counted, grouped};
 use gristmill_proto::v1 as api;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{heading, log_url};
 use crate::trace::{Attempt, Outcome, Stage, Trace};
@@ -89,7 +89,7 @@ pub(crate) fn tasks(
     vec![("state", heading(job, Some(visitor), "/tasks")), ("attempts", list)]
 }
 
-fn row(job: &api::JobStatus, trace: &Trace, attempt: &Attempt, now_ms: u64) -> Markup {
+fn row(job: &api::JobStatus, trace: &Trace, attempt: &Attempt, now_ms: u64) -> Html {
     let state = match attempt.outcome {
         Outcome::Running => "running",
         Outcome::Done => "done",
@@ -132,7 +132,7 @@ fn row(job: &api::JobStatus, trace: &Trace, attempt: &Attempt, now_ms: u64) -> M
 }
 
 /// Says which pass the attempts of a job with steps belong to.
-fn latest_pass(job: &api::JobStatus) -> Markup {
+fn latest_pass(job: &api::JobStatus) -> Html {
     html! {
         @if let Some(pass) = &job.pass {
             p.hint {
@@ -144,7 +144,7 @@ fn latest_pass(job: &api::JobStatus) -> Markup {
     }
 }
 
-fn left_out(rows: usize, thing: &str) -> Markup {
+fn left_out(rows: usize, thing: &str) -> Html {
     html! {
         @if rows > 0 {
             p.hint { "Not shown: " (counted(rows as u64, thing)) "." }

@@ -1,7 +1,7 @@
 //! Progress bars for the stages of a job.
 
 use gristmill_proto::v1 as api;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use gristmill_engine::sizes::{counted, grouped};
 
@@ -16,7 +16,7 @@ fn width_of(count: u32, total: u32) -> u64 {
     u64::from(count) * WIDTH / u64::from(total.max(1))
 }
 
-pub(super) fn bars(job: &api::JobStatus) -> Markup {
+pub(super) fn bars(job: &api::JobStatus) -> Html {
     let maps = job.maps.unwrap_or_default();
     let reduces = job.reduces.unwrap_or_default();
     let is_running = job.state() < api::JobState::Completed;
@@ -37,7 +37,7 @@ pub(super) fn bars(job: &api::JobStatus) -> Markup {
     }
 }
 
-fn tasks(name: &str, counts: &api::TaskCounts, is_running: bool) -> Markup {
+fn tasks(name: &str, counts: &api::TaskCounts, is_running: bool) -> Html {
     let waiting = counts.total.saturating_sub(counts.done + counts.running);
     let rest = [(counts.running, "running"), (waiting, "waiting"), (counts.backups, "with a backup")];
     let reached = u64::from(counts.progress_ppm) * WIDTH / 1_000_000;
@@ -62,7 +62,7 @@ fn tasks(name: &str, counts: &api::TaskCounts, is_running: bool) -> Markup {
     bar(name, done, reached.saturating_sub(done), caption)
 }
 
-fn bar(name: &str, done: u64, running: u64, caption: Markup) -> Markup {
+fn bar(name: &str, done: u64, running: u64, caption: Html) -> Html {
     html! {
         div.bar {
             span.name { (name) }

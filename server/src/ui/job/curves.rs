@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::View;
 use crate::trace::rates::Rates;
@@ -11,7 +11,7 @@ use crate::ui::{duration, size};
 const HEIGHT: f64 = 60.0;
 const TOP_MARGIN: f64 = 2.0;
 
-pub(super) fn curves(view: &View<'_>) -> Markup {
+pub(super) fn curves(view: &View<'_>) -> Html {
     let to_ms = if view.has_ended() { view.job.ended_ms } else { view.now_ms };
     let reduces = view.job.reduces.is_some_and(|counts| counts.total > 0);
     let rates = Rates::of(view.trace, (view.job.submitted_ms, to_ms), reduces);
@@ -36,7 +36,7 @@ pub(super) fn curves(view: &View<'_>) -> Markup {
     }
 }
 
-fn draw_curve(name: &str, curve: &[f64]) -> Markup {
+fn draw_curve(name: &str, curve: &[f64]) -> Html {
     let peak = curve.iter().copied().fold(0.0, f64::max);
     let mut area = format!("M0 {HEIGHT}");
     for (step, rate) in curve.iter().enumerate() {

@@ -3,7 +3,7 @@
 
 use gristmill_proto::v1 as api;
 use gristmill_proto::v1::log_line::Kind;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 /// Maximum lines of a traceback that are taken from a log.
@@ -43,7 +43,7 @@ impl Exception {
         }
     }
 
-    pub(super) fn markup(&self) -> Markup {
+    pub(super) fn markup(&self) -> Html {
         html! {
             @if !self.traceback.is_empty() {
                 h3 { "Traceback" }

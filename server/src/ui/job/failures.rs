@@ -10,7 +10,7 @@ use gristmill_engine::error::Message;
 use gristmill_engine::sizes::counted;
 use gristmill_proto::v1 as api;
 use gristmill_proto::v1::job_error::Reason;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::causes::{Cause, causes};
 use super::{View, log_url};
@@ -24,7 +24,7 @@ const MAX_ATTEMPTS: usize = 8;
 
 /// Returns two sections. The first explains why the job failed, was cancelled or is waiting. The second lists the
 /// failures that did not end the job.
-pub(super) fn sections(view: &View<'_>) -> (Markup, Markup) {
+pub(super) fn sections(view: &View<'_>) -> (Html, Html) {
     let mut causes = causes(view.trace.attempts());
     let fatal = take_fatal(view.job, &mut causes);
     let trouble = html! {
@@ -56,7 +56,7 @@ fn take_fatal<'t>(job: &api::JobStatus, causes: &mut Vec<Cause<'t>>) -> Option<(
     None
 }
 
-fn ending(view: &View<'_>, error: &api::JobError, fatal: Option<(Cause<'_>, &Attempt)>) -> Markup {
+fn ending(view: &View<'_>, error: &api::JobError, fatal: Option<(Cause<'_>, &Attempt)>) -> Html {
     let has_failed = view.job.state() != api::JobState::Cancelled;
     let (problem, next_step) = of_job_error(error);
     // The advice for a failed task has the command that reruns it, which the page shows below the attempts.
@@ -92,7 +92,7 @@ fn ending(view: &View<'_>, error: &api::JobError, fatal: Option<(Cause<'_>, &Att
     }
 }
 
-fn others(view: &View<'_>, causes: &[Cause<'_>]) -> Markup {
+fn others(view: &View<'_>, causes: &[Cause<'_>]) -> Html {
     let left_out = causes.len().saturating_sub(MAX_CAUSES) as u64;
     html! {
         @for cause in causes.iter().take(MAX_CAUSES) {
@@ -111,7 +111,7 @@ fn others(view: &View<'_>, causes: &[Cause<'_>]) -> Markup {
 }
 
 /// Renders a message, unless it is withheld.
-fn message(text: &Message) -> Markup {
+fn message(text: &Message) -> Html {
     html! {
         @if !text.is_empty() {
             pre tabindex="0" { (advice::worded(text)) }
@@ -126,7 +126,7 @@ fn detail(attempt: &Attempt) -> Message {
 }
 
 /// Renders the newest attempts of a cause, and the command that reruns `last`, whose message stands above them.
-fn attempts(view: &View<'_>, cause: &[&Attempt], last: &Attempt) -> Markup {
+fn attempts(view: &View<'_>, cause: &[&Attempt], last: &Attempt) -> Html {
     // Errors with the same cause may differ in the data that they quote. Show each distinct text once.
     let mut shown = HashSet::from([&*last.detail]);
     let left_out = cause.len().saturating_sub(MAX_ATTEMPTS) as u64;

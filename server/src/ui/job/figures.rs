@@ -1,7 +1,7 @@
 //! Statistics on how evenly a job's work was spread over tasks, keys and workers.
 
 use gristmill_proto::v1 as api;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::trace::report::{HeavyKey, Report, SlowAttempt, Spread, StageReport};
 use crate::ui::{duration, size};
@@ -26,7 +26,7 @@ fn measures(stage: &StageReport) -> impl Iterator<Item = Measure> {
     measures.into_iter().filter(|(_, spread, _)| spread.is_some_and(|[.., maximum]| maximum > 0))
 }
 
-pub(super) fn figures(report: &Report) -> Markup {
+pub(super) fn figures(report: &Report) -> Html {
     html! {
         @if report.stages.iter().any(|stage| stage.tasks_done > 0) {
             (tasks(report))
@@ -49,8 +49,8 @@ pub(super) fn figures(report: &Report) -> Markup {
 }
 
 /// A notice about a key that has far more values than all others.
-pub(super) fn hot_key(job: &api::JobStatus) -> Markup {
-    let Some((first, others)) = job.heaviest.split_first() else { return Markup::default() };
+pub(super) fn hot_key(job: &api::JobStatus) -> Html {
+    let Some((first, others)) = job.heaviest.split_first() else { return Html::default() };
     let next_values = others.first().map_or(0, |next| next.values);
     html! {
         @if first.values >= HOT_VALUES && first.values / HOT_FACTOR >= next_values {
@@ -65,7 +65,7 @@ pub(super) fn hot_key(job: &api::JobStatus) -> Markup {
     }
 }
 
-fn tasks(report: &Report) -> Markup {
+fn tasks(report: &Report) -> Html {
     html! {
         h2 { "Task statistics" }
         div.scrolls {
@@ -106,7 +106,7 @@ fn tasks(report: &Report) -> Markup {
     }
 }
 
-fn skew(stage: &StageReport) -> Markup {
+fn skew(stage: &StageReport) -> Html {
     let ratio = stage.skew.unwrap_or_default();
     let explanation = format!("The largest task had {ratio:.1} times the mean input");
     html! {
@@ -114,7 +114,7 @@ fn skew(stage: &StageReport) -> Markup {
     }
 }
 
-fn keys(heaviest: &[HeavyKey]) -> Markup {
+fn keys(heaviest: &[HeavyKey]) -> Html {
     html! {
         div {
             h2 { "Heaviest keys" }
@@ -142,7 +142,7 @@ fn keys(heaviest: &[HeavyKey]) -> Markup {
     }
 }
 
-fn slowest(slowest: &[SlowAttempt]) -> Markup {
+fn slowest(slowest: &[SlowAttempt]) -> Html {
     html! {
         div {
             h2 { "Slowest tasks" }
@@ -170,7 +170,7 @@ fn slowest(slowest: &[SlowAttempt]) -> Markup {
     }
 }
 
-fn workers(report: &Report) -> Markup {
+fn workers(report: &Report) -> Html {
     html! {
         div {
             h2 { "Workers" }
@@ -200,7 +200,7 @@ fn workers(report: &Report) -> Markup {
     }
 }
 
-fn counters(report: &Report) -> Markup {
+fn counters(report: &Report) -> Html {
     html! {
         div {
             h2 { "Counters" }
@@ -234,7 +234,7 @@ mod tests {
     fn only_a_key_far_above_the_others_is_hot() {
         let notice = |values: &[u64]| {
             let key = |&values| api::HeavyKey { key: "<guest>".into(), values, part: 0 };
-            hot_key(&api::JobStatus { heaviest: values.iter().map(key).collect(), ..Default::default() }).0
+            hot_key(&api::JobStatus { heaviest: values.iter().map(key).collect(), ..Default::default() }).into_string()
         };
 
         let text = "all 48,013 values of the key <code>&lt;guest&gt;</code>. No other key has more than 130.";

@@ -4,13 +4,13 @@ use gristmill_cluster::control::figures;
 use gristmill_engine::sizes::grouped;
 use gristmill_engine::stats::functions::Function;
 use gristmill_proto::v1 as api;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::ui::duration;
 
 const COUNTS: [&str; 7] = ["Rows in", "Rows out", "Rate", "Calls", "Reused", "Retried", "Failed"];
 
-pub(super) fn functions(job: &api::JobStatus) -> Markup {
+pub(super) fn functions(job: &api::JobStatus) -> Html {
     let figures = figures::summed(&job.functions);
     let total_ms = figures.functions().iter().map(|function| function.busy_ms).fold(0, u64::saturating_add);
     let (of_user, of_package): (Vec<_>, Vec<_>) = figures.functions().iter().partition(|function| function.step > 0);
@@ -47,7 +47,7 @@ fn percent(function: &Function, total_ms: u64) -> String {
     format!("{:.0} %", 100.0 * function.busy_ms as f64 / total_ms.max(1) as f64)
 }
 
-fn table(functions: &[&Function], total_ms: u64) -> Markup {
+fn table(functions: &[&Function], total_ms: u64) -> Html {
     html! {
         div.scrolls {
             table {
@@ -71,7 +71,7 @@ fn table(functions: &[&Function], total_ms: u64) -> Markup {
     }
 }
 
-fn row(function: &Function, total_ms: u64) -> Markup {
+fn row(function: &Function, total_ms: u64) -> Html {
     // The name of a function has no space, whatever the name of its file.
     let name_and_place = function.name.strip_suffix(')').and_then(|name| name.split_once(" ("));
     let (name, place) = name_and_place.unwrap_or((&function.name, ""));
@@ -127,7 +127,7 @@ mod tests {
             ..Default::default()
         };
 
-        let page = functions(&api::JobStatus { functions: vec![function], ..Default::default() }).0;
+        let page = functions(&api::JobStatus { functions: vec![function], ..Default::default() }).into_string();
         for text in ["&lt;lambda&gt;<small>&lt;i&gt;.py, line 3</small>", "1 of 3 calls failed: &lt;b&gt;429"] {
             assert!(page.contains(text), "{page}");
         }

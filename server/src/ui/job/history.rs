@@ -3,7 +3,7 @@
 use gristmill_cluster::control::message;
 use gristmill_proto::v1 as api;
 use gristmill_proto::v1::job_event::Kind;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::View;
 use crate::metrics::enum_label;
@@ -152,7 +152,7 @@ fn spec_words(spec: &api::JobSpec) -> Vec<String> {
     words
 }
 
-pub(super) fn events(view: &View<'_>) -> Markup {
+pub(super) fn events(view: &View<'_>) -> Html {
     let url = |page: &str| format!("/ui/jobs/{}/{page}", view.job.id);
     html! {
         @if view.trace.incidents().next().is_some() {

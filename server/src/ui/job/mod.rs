@@ -19,7 +19,7 @@ mod tests;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use gristmill_proto::v1 as api;
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, ToHtml, html};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
@@ -82,7 +82,7 @@ pub(crate) fn sections(view: &View<'_>) -> Sections {
 
     // On a cluster, the tasks of a job with steps are on the pages of its passes.
     let is_local = view.command.is_some();
-    let tasks = if view.job.steps.is_empty() || is_local { timeline() } else { Markup::default() };
+    let tasks = if view.job.steps.is_empty() || is_local { timeline() } else { Html::default() };
     vec![
         ("state", heading(view.job, view.visitor, "")),
         ("result", result::result(view)),
@@ -108,7 +108,7 @@ pub(crate) fn title(job: &api::JobStatus) -> String {
 
 /// The top of all pages of a job: its name, state and buttons, and the tabs. `tab` is the URL suffix of the selected
 /// tab.
-pub(super) fn heading(job: &api::JobStatus, visitor: Option<&Visitor>, tab: &str) -> Markup {
+pub(super) fn heading(job: &api::JobStatus, visitor: Option<&Visitor>, tab: &str) -> Html {
     let mut tabs = TABS.to_vec();
     if !job.withheld.is_empty() {
         tabs.retain(|(suffix, _)| *suffix != "/log");
@@ -145,7 +145,7 @@ pub(super) fn heading(job: &api::JobStatus, visitor: Option<&Visitor>, tab: &str
 
 /// The job's basic facts, such as its elapsed time. They change every second, so they are a separate section: replacing
 /// a section would take the focus away from its buttons.
-fn facts(view: &View<'_>) -> Markup {
+fn facts(view: &View<'_>) -> Html {
     let job = view.job;
     let default_spec = api::JobSpec::default();
     let spec = job.spec.as_ref().unwrap_or(&default_spec);
@@ -197,20 +197,20 @@ fn facts(view: &View<'_>) -> Markup {
 }
 
 /// One entry of the list of facts. Empty if `value` is empty.
-fn fact(name: &str, value: impl maud::Render) -> Markup {
-    let PreEscaped(value) = value.render();
+fn fact(name: &str, value: impl ToHtml) -> Html {
+    let value = value.to_html().into_string();
     html! {
         @if !value.is_empty() {
             div {
                 dt { (name) }
-                dd { (PreEscaped(&value)) }
+                dd { (Html::from_already_escaped(value)) }
             }
         }
     }
 }
 
 /// A link to another job. Empty if `id` is empty.
-fn link(view: &View<'_>, id: &str) -> Markup {
+fn link(view: &View<'_>, id: &str) -> Html {
     html! {
         @if !id.is_empty() {
             @if view.has_links() {
@@ -222,7 +222,7 @@ fn link(view: &View<'_>, id: &str) -> Markup {
     }
 }
 
-fn actions(job: &api::JobStatus, visitor: &Visitor) -> Markup {
+fn actions(job: &api::JobStatus, visitor: &Visitor) -> Html {
     let url = |action| format!("/ui/jobs/{}/{action}", job.id);
     let can_retry = matches!(job.state(), api::JobState::Failed | api::JobState::Cancelled) && job.parent.is_empty();
     html! {
@@ -235,7 +235,7 @@ fn actions(job: &api::JobStatus, visitor: &Visitor) -> Markup {
     }
 }
 
-fn timeline() -> Markup {
+fn timeline() -> Html {
     let kinds = [
         ("map", "map"),
         ("reduce", "reduce"),
@@ -330,13 +330,13 @@ if (canvas) timeline(canvas).add(JSON.parse(document.getElementById('data').text
             head {
                 meta http-equiv="Content-Security-Policy" content=(policy);
                 (super::head(&title(job)))
-                style { (PreEscaped(assets::STYLE)) }
+                style { (Html::from_already_escaped_const(assets::STYLE)) }
             }
             body {
                 header { span.brand { "Gristmill" } }
                 main #main { (super::sections(&sections(&view))) }
-                script #data type="application/json" { (PreEscaped(&tasks)) }
-                script type="module" { (PreEscaped(&script)) }
+                script #data type="application/json" { (Html::from_already_escaped(tasks)) }
+                script type="module" { (Html::from_already_escaped(script)) }
             }
         }
     };

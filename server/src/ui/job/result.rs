@@ -4,7 +4,7 @@ use gristmill_cluster::control::spec::appends;
 use gristmill_engine::convert::Glimpse;
 use gristmill_engine::sizes::counted;
 use gristmill_proto::v1 as api;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::View;
 use crate::trace::records::{is_temporary, result_text};
@@ -20,7 +20,7 @@ pub(crate) enum Preview {
     Refused(String),
 }
 
-pub(super) fn result(view: &View<'_>) -> Markup {
+pub(super) fn result(view: &View<'_>) -> Html {
     let job = view.job;
     // Show no result for a pass: its output is either deleted, or shown on its parent job's page.
     if job.state() != api::JobState::Completed || !job.parent.is_empty() {

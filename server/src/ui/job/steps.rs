@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use gristmill_proto::v1 as api;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::trace::names::Caption;
 use crate::trace::records::step_results;
@@ -81,7 +81,7 @@ fn state(job: &api::JobStatus, step: &api::StepStatus) -> &'static str {
 }
 
 /// With `has_links`, each step links to the page of its latest pass.
-pub(super) fn steps(job: &api::JobStatus, caption: &Caption, has_links: bool) -> Markup {
+pub(super) fn steps(job: &api::JobStatus, caption: &Caption, has_links: bool) -> Html {
     html! {
         @if !job.steps.is_empty() {
             h2 { "Steps" }
@@ -132,7 +132,7 @@ pub(super) fn steps(job: &api::JobStatus, caption: &Caption, has_links: bool) ->
     }
 }
 
-fn draw_graph(job: &api::JobStatus) -> Markup {
+fn draw_graph(job: &api::JobStatus) -> Html {
     let (nodes, edges) = graph(&job.steps);
     // Give each distinct arc length its own height, so that longer arcs pass over shorter ones.
     let spans: BTreeSet<_> = edges.iter().map(|edge| edge.to - edge.from).filter(|span| *span > 1).collect();
@@ -166,7 +166,7 @@ fn draw_graph(job: &api::JobStatus) -> Markup {
 
 /// Draws an edge between two boxes whose top is at `top`. It is straight if `rise` is 0, and otherwise an arc of height
 /// `rise`.
-fn arrow(edge: &Edge, top: usize, rise: usize) -> Markup {
+fn arrow(edge: &Edge, top: usize, rise: usize) -> Html {
     let Edge { from, to, bytes } = edge;
     let left = from * PITCH + WIDTH;
     let right = to * PITCH;
@@ -225,6 +225,9 @@ mod tests {
         let job = api::JobStatus { state: api::JobState::Failed.into(), steps: all, ..Default::default() };
         assert_eq!(Vec::from_iter(job.steps.iter().map(|step| state(&job, step))), ["done", "failed", "skipped"]);
         let has_links = false;
-        assert_eq!(steps(&job, &Caption::default(), has_links).0.matches(&format!(">{}</text>", size(7))).count(), 2);
+        assert_eq!(
+            steps(&job, &Caption::default(), has_links).into_string().matches(&format!(">{}</text>", size(7))).count(),
+            2
+        );
     }
 }

@@ -2,11 +2,11 @@
 
 use std::time::SystemTime;
 
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 
 /// Formats a time, as strftime(3) does. A time outside of the range of dates is shown as a dash.
 pub(super) fn local(time: SystemTime, format: &str) -> String {
-    Zoned::try_from(time).map_or("-".into(), |time| time.strftime(format).to_string())
+    ZonedDateTime::try_from(time).map_or("-".into(), |time| time.strftime(format).to_string())
 }
 
 /// Formats a time in UTC.

@@ -65,7 +65,7 @@ impl Lanes {
             return file.write(env, bytes).await;
         }
 
-        let reserved = self.room.fetch_update(Relaxed, Relaxed, |room| room.checked_sub(bytes.len() as u64));
+        let reserved = self.room.try_update(Relaxed, Relaxed, |room| room.checked_sub(bytes.len() as u64));
         if reserved.is_ok() {
             lane.memory.extend_from_slice(&bytes);
             return Ok(());

@@ -253,8 +253,8 @@ fn from_digits(digits: &[u8]) -> Option<Vec<u8>> {
     let mut bytes = Vec::new();
     let mut pending = 0u32;
     let mut bits = 0;
-    for digit in digits.chunks_exact(2) {
-        let digit = u16::from_le_bytes([digit[0], digit[1]]);
+    for digit in digits.as_chunks().0 {
+        let digit = u16::from_le_bytes(*digit);
         pending |= u32::from(digit) << bits;
         bits += 15;
         while bits >= 8 {
