@@ -75,7 +75,6 @@ class Up(Numbered):
     ROOM = auto()
     OFFER = auto()
     ASK = auto()
-    LOAD = auto()
     RESUME = auto()
     SAVE = auto()
     OUTCOMES = auto()

@@ -75,7 +75,7 @@ pub(crate) enum Down {
     GroupEnd,
     /// A ticket (64 bits), then the records on which a helper or an actor calls its function.
     Piece,
-    /// The answer to `Ask`, `Load`, `Tables`, `Take`, `Fetch`, `Read` or `Turn`.
+    /// The answer to `Ask`, `Tables`, `Take`, `Fetch`, `Read` or `Turn`.
     Answer,
     /// Ends the task or the actor.
     End,
@@ -141,8 +141,6 @@ numbered! {
         /// piece back to run it itself only if at least that many pieces are waiting for helpers. If the threshold is
         /// 0, the program waits briefly for an outcome. The program then holds back all input until `Resume`.
         Ask,
-        /// Asks for entries of an earlier release's journal. The program then holds back all input until `Resume`.
-        Load,
         /// The interpreter is ready for more input.
         Resume,
         /// The ticket of a piece, then calls to save: see `saved/loans.rs`.

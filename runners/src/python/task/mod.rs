@@ -391,7 +391,7 @@ impl<'t> Task<'t> {
                 }
                 Ok(())
             }
-            Up::Offer | Up::Ask | Up::Load | Up::Tables | Up::Take | Up::Resume | Up::Save | Up::Outcomes => {
+            Up::Offer | Up::Ask | Up::Tables | Up::Take | Up::Resume | Up::Save | Up::Outcomes => {
                 match &mut self.calls {
                     Some(calls) => calls.handle(frame).map_err(failed),
                     None => {
