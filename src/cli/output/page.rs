@@ -276,7 +276,7 @@ impl Served {
 
         *self.page.ended.lock().unwrap_or_else(PoisonError::into_inner) = Some(status);
         let result = result.map(drop).map_err(|failure| {
-            failure.print(&self.program);
+            let _ = failure.print(&self.program);
             Failure::Reported(failure.code())
         });
         if io::stderr().is_terminal() && signals::received().is_none() {
