@@ -29,8 +29,7 @@ mod trail;
 use std::sync::Arc;
 
 use crate::codec::Compression;
-use crate::error::Error;
-use crate::error::{Advice, Message};
+use crate::error::{Advice, Error, Message};
 use crate::graph::{Graph, Pass, Writes};
 use crate::input::Input;
 use crate::job::{AppJob, Context, Job, Options, Plan, Report, Steps, Target};

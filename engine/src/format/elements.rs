@@ -11,7 +11,7 @@ use memchr::memmem;
 
 use super::BYTE_ORDER_MARK;
 
-/// Html whose content has no tags: how each kind begins after its `<`, and how it ends.
+/// Markup whose content has no tags: how each kind begins after its `<`, and how it ends.
 const SECTIONS: [(&[u8], &[u8]); 3] = [(b"!--", b"-->"), (b"![CDATA[", b"]]>"), (b"?", b"?>")];
 
 /// The text ends within the markup or the record that begins at this offset.
@@ -33,7 +33,7 @@ struct Tag<'t> {
 }
 
 /// What a `<` begins.
-enum Html<'t> {
+enum Markup<'t> {
     Tag(Tag<'t>),
     /// Anything else. The search continues at this offset.
     Other(usize),
@@ -85,8 +85,8 @@ fn next_tag<'t>(text: &'t [u8], mut from: usize, prefix: &[u8]) -> Result<Option
     while let Some(distance) = memchr::memchr(b'<', &text[from..]) {
         let start = from + distance;
         match parse_markup(text, start, prefix).ok_or(Unended(start))? {
-            Html::Tag(tag) => return Ok(Some(tag)),
-            Html::Other(next) => from = next,
+            Markup::Tag(tag) => return Ok(Some(tag)),
+            Markup::Other(next) => from = next,
         }
     }
     Ok(None)
@@ -94,29 +94,29 @@ fn next_tag<'t>(text: &'t [u8], mut from: usize, prefix: &[u8]) -> Result<Option
 
 /// Parses what the `<` at `start` begins. Skips a tag unless its name begins with `prefix`. `None` if the text ends
 /// within the markup.
-fn parse_markup<'t>(text: &'t [u8], start: usize, prefix: &[u8]) -> Option<Html<'t>> {
+fn parse_markup<'t>(text: &'t [u8], start: usize, prefix: &[u8]) -> Option<Markup<'t>> {
     let after = start + 1;
     let (kind, name_start) = match *text.get(after)? {
-        b'!' | b'?' => return Some(Html::Other(after + section_len(&text[after..])?)),
+        b'!' | b'?' => return Some(Markup::Other(after + section_len(&text[after..])?)),
         b'/' => (Kind::End, after + 1),
         _ => (Kind::Start, after),
     };
 
     let rest = &text[name_start..];
     if !begins_name(*rest.first()?) || !rest.starts_with(prefix) {
-        return Some(Html::Other(after));
+        return Some(Markup::Other(after));
     }
 
     let name_len = rest.iter().position(|byte| ends_name(*byte))?;
     let close = name_start + name_len + end_of_attributes(&rest[name_len..])?;
     if text[close] == b'<' {
         // This is no tag, and must not swallow the next one.
-        return Some(Html::Other(close));
+        return Some(Markup::Other(close));
     }
 
     let is_empty = kind == Kind::Start && text[close - 1] == b'/';
     let kind = if is_empty { Kind::Empty } else { kind };
-    Some(Html::Tag(Tag { kind, name: &rest[..name_len], range: start..close + 1 }))
+    Some(Markup::Tag(Tag { kind, name: &rest[..name_len], range: start..close + 1 }))
 }
 
 pub(super) fn begins_name(byte: u8) -> bool {

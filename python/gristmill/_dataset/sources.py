@@ -459,7 +459,8 @@ def run(
         checkpoint = place._checkpoint
         checkpoint_folder = None
         if checkpoint and place._cluster:
-            checkpoint_folder = os.path.join(checkpoint.all_calls, checkpoints.digest(path))
+            # The program refuses it, and says why.
+            checkpoint_folder = checkpoint.folder
         elif checkpoint:
             job = checkpoints.Identity(
                 checkpoints.digest(os.path.basename(path)),

@@ -7,8 +7,7 @@ use std::sync::atomic::AtomicBool;
 
 use super::interruptible::Interruptible;
 use super::{Loader, SMALL_FILE, Sources, Visit};
-use crate::error::Error;
-use crate::error::{Advice, Message};
+use crate::error::{Advice, Error, Message};
 use crate::format::chunk::Format;
 use crate::format::elements::{Document, Fault};
 use crate::input::Source;

@@ -1,5 +1,5 @@
 //! The care of a table: the jobs that merge its small parts, or drop partitions or inputs. This file decides what they
-//! remove. `convert/merge.rs` writes the merged ones.
+//! remove. `convert/merge` writes the merged ones.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};

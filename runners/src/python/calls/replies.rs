@@ -26,9 +26,7 @@ impl Reply {
         let crash = serde_json::json!({"what": what.as_str(), "advice": what.advice()});
         Self { kind: Answer::Crash, payload: crash.to_string().into() }
     }
-}
 
-impl Reply {
     pub(super) fn empty(kind: Answer) -> Self {
         Self { kind, payload: Vec::new() }
     }

@@ -24,7 +24,7 @@ const RANDOM_BITS: u32 = 20;
 /// How long the ledger of a job stays in the store.
 const LEDGER_MS: u64 = 30 * 24 * 3600 * 1000;
 
-/// What users can learn about a table. `_client/saved_calls.py` reads it.
+/// What users can learn about a table. `_dataset/saved_calls.py` reads it.
 #[derive(Default, Serialize)]
 pub(super) struct Summary {
     pub(super) id: u64,

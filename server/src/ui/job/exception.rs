@@ -29,14 +29,7 @@ impl Exception {
             Kind::Failure => {
                 // Only the jobs of a Python program have data.
                 let Self { traceback, record, .. } = serde_json::from_str(&line.data).unwrap_or_default();
-                self.traceback = if traceback.is_empty() {
-                    self.lines.join(
-                        "
-",
-                    )
-                } else {
-                    traceback
-                };
+                self.traceback = if traceback.is_empty() { self.lines.join("\n") } else { traceback };
                 self.record = record;
             }
             _ => {}
