@@ -4,13 +4,13 @@
 //! previous release would drop a new field.
 
 use gristmill_cluster::control::limits::{LEVEL, PREVIOUS_LEVEL};
+use gristmill_engine::registry::CARE_APP;
+use gristmill_proto::internal::v1 as wire;
 use tonic::metadata::MetadataMap;
-
-use crate::store::identity;
 
 /// Header with the level in decimal.
 const HEADER: &str = "gristmill-level";
-/// Level of the only release whose workers send the id of their store, but not their level.
+/// Level of the only release whose workers offer [`CARE_APP`], but do not send their level.
 const UNANNOUNCED_LEVEL: u32 = 10;
 
 /// Adds the level of this build to the headers of a registration.
@@ -19,17 +19,17 @@ pub(crate) fn add_header(headers: &mut MetadataMap) {
 }
 
 /// The reason to refuse a registering worker, if its release is older than the previous one.
-pub(crate) fn refusal(headers: &MetadataMap) -> Option<&'static str> {
-    if level_in(headers).is_some_and(|level| level >= PREVIOUS_LEVEL) {
+pub(crate) fn refusal(headers: &MetadataMap, register: &wire::Register) -> Option<&'static str> {
+    if level_of(headers, register).is_some_and(|level| level >= PREVIOUS_LEVEL) {
         return None;
     }
     Some("its release is too old for the masters; stop it, upgrade it, and start it again")
 }
 
-fn level_in(headers: &MetadataMap) -> Option<u32> {
+fn level_of(headers: &MetadataMap, register: &wire::Register) -> Option<u32> {
     match headers.get(HEADER) {
         Some(level) => level.to_str().ok()?.parse().ok(),
-        None if headers.contains_key(identity::HEADER) => Some(UNANNOUNCED_LEVEL),
+        None if register.apps.iter().any(|app| app.name == CARE_APP) => Some(UNANNOUNCED_LEVEL),
         None => None,
     }
 }
@@ -38,21 +38,24 @@ fn level_in(headers: &MetadataMap) -> Option<u32> {
 mod tests {
     use super::*;
 
-    fn is_refused(name: &'static str, value: &str) -> bool {
+    fn is_refused(level: Option<&str>, app: &str) -> bool {
         let mut headers = MetadataMap::new();
-        headers.insert(name, value.parse().unwrap());
-        refusal(&headers).is_some()
+        if let Some(level) = level {
+            headers.insert(HEADER, level.parse().unwrap());
+        }
+        let offer = wire::AppOffer { name: app.into(), ..Default::default() };
+        refusal(&headers, &wire::Register { apps: vec![offer], ..Default::default() }).is_some()
     }
 
     #[test]
     fn only_workers_from_before_the_previous_release_are_refused() {
         for level in [PREVIOUS_LEVEL, LEVEL, LEVEL + 1] {
-            assert!(!is_refused(HEADER, &level.to_string()), "{level}");
+            assert!(!is_refused(Some(&level.to_string()), "wordcount"), "{level}");
         }
-        assert!(!is_refused(identity::HEADER, ""));
+        assert!(!is_refused(None, CARE_APP));
 
-        assert!(is_refused(HEADER, &(PREVIOUS_LEVEL - 1).to_string()));
-        assert!(is_refused(HEADER, "new"));
-        assert!(is_refused("user-agent", "tonic"));
+        assert!(is_refused(Some(&(PREVIOUS_LEVEL - 1).to_string()), CARE_APP));
+        assert!(is_refused(Some("new"), CARE_APP));
+        assert!(is_refused(None, "wordcount"));
     }
 }

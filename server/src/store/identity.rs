@@ -12,7 +12,7 @@ use tonic::metadata::MetadataMap;
 /// Name of the object with the id.
 const OBJECT: &str = ".gristmill/store-id";
 /// Header with the id in hexadecimal. It is empty if the worker's store has no id.
-pub(crate) const HEADER: &str = "gristmill-store";
+const HEADER: &str = "gristmill-store";
 /// Length of an id, in bytes.
 const ID_BYTES: u64 = 16;
 

@@ -90,7 +90,8 @@ impl<E: MasterEnv> Consensus<E> {
     /// Builds a command. Fails if it needs a higher feature level than the cluster has.
     fn command(&self, who: &Principal, action: Action) -> Result<wire::Command, CallError> {
         let state = self.state();
-        if super::level::is_outdated(&state, &self.env) && !matches!(action, Action::RaiseLevel(_)) {
+        let is_part_of_upgrade = matches!(action, Action::RemoveWorker(_) | Action::RaiseLevel(_));
+        if super::level::is_outdated(&state, &self.env) && !is_part_of_upgrade {
             // The leader is about to raise the level, so the caller should try again as it does during an election.
             return Err(self.not_leader());
         }

@@ -1,8 +1,8 @@
 //! The feature level of the cluster. The leader raises it once every master supports a higher one, so that a rolling
 //! upgrade from the previous release needs no downtime.
 //!
-//! Nodes of older releases never work together with this one. Their state is *outdated*: no master leads it or changes
-//! it until its level has been raised, and a master that meets such a peer stops instead.
+//! Nodes of older releases never work together with this one. Their state is *outdated*: no master leads it until its
+//! workers have been removed and its level has been raised. A master that meets such a peer stops instead.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -83,16 +83,17 @@ impl<E: MasterEnv> FeatureLevel<'_, E> {
             return Ok(());
         }
 
+        // An old worker that was left running must register again, which is where its release is checked. The level
+        // rises last, so that the next attempt, or the next leader, removes the rest.
         let old_workers: Vec<u64> = self.consensus.state().workers().map(|worker| worker.incarnation).collect();
-        if !self.propose(Action::RaiseLevel(wire::RaiseLevel { level })).await {
-            return Ok(());
-        }
-
-        // An old worker that was left running must register again, which is where its release is checked.
         for incarnation in old_workers {
             let why = "the cluster was upgraded".into();
-            self.propose(Action::RemoveWorker(wire::RemoveWorker { incarnation, why })).await;
+            if !self.propose(Action::RemoveWorker(wire::RemoveWorker { incarnation, why })).await {
+                return Ok(());
+            }
         }
+
+        self.propose(Action::RaiseLevel(wire::RaiseLevel { level })).await;
         Ok(())
     }
 

@@ -230,7 +230,7 @@ impl Master {
 
 impl Workers for Master {
     async fn register(&self, request: Request<wire::Register>) -> Result<Response<wire::Registered>, Status> {
-        if let Some(refused) = crate::net::worker_level::refusal(request.metadata()) {
+        if let Some(refused) = crate::net::worker_level::refusal(request.metadata(), request.get_ref()) {
             return Ok(Response::new(wire::Registered { incarnation: 0, refused: refused.into() }));
         }
         if let Some(refused) = identity::refusal(&self.store, request.metadata()).await {
