@@ -7,7 +7,7 @@ use crate::error::{Advice, Error, Message};
 use crate::graph::{Graph, Progress};
 use crate::job::{Observer, Phase};
 
-fn words_of(advice: Advice) -> Option<&'static str> {
+pub(super) fn words_of(advice: Advice) -> Option<&'static str> {
     Some(match advice {
         Advice::NameEncoding => "if all inputs have another encoding, name it with Options::encoding",
         Advice::NameUtf16 => "if it is UTF-16, set Options::encoding to utf-16le or utf-16be",

@@ -75,7 +75,8 @@ pub fn read_rows<T: Record>(path: impl AsRef<Path>, format: Format) -> Dataset<T
             let placeholders = chunk.bytes().chunks(1);
             for (row, placeholder) in batch.rows().zip(placeholders) {
                 out.record = placeholder;
-                let record = row.map_err(String::from).and_then(|row| fields::record::<T>(&row));
+                let row = row.map_err(|why| String::from(why.worded(super::messages::words_of)));
+                let record = row.and_then(|row| fields::record::<T>(&row));
                 out.decoded(record, |row, out| next(row, out));
             }
             return;

@@ -187,7 +187,8 @@ impl Staging {
         let mut summaries = Vec::new();
         for (number, rewrite) in commit.rewrites.iter().enumerate() {
             let summary = self.write_copy(number, rewrite, &manifest);
-            summaries.push(summary.map_err(|e| refused(rewrite.refusal(e.to_string()).into()))?);
+            let refusal = |e: Error| Error::Table { table: folder.into(), why: rewrite.refusal(e.message()) };
+            summaries.push(summary.map_err(refusal)?);
         }
         commit.complete(&summaries).map_err(&refused)?;
 
