@@ -31,6 +31,11 @@ class Side(ByColumns):
         self.names: set[str] = set()
         self.known_names = columns
 
+    @classmethod
+    def of(cls, keys: list[str], needs_keys: bool, columns: Sequence[str]) -> Side:
+        """Passes only the arguments that are needed, because they identify saved calls."""
+        return cls(keys) if needs_keys and not columns else cls(keys, needs_keys, columns)
+
     def flush(self) -> None:
         if not self.names.issuperset(self.known_names):
             self.names.update(self.known_names)

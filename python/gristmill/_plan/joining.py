@@ -53,7 +53,7 @@ class Side:
         self.hidden.append(name)
 
     def ended(self) -> Flow:
-        end = joins.Side(self.keys, self.needs_keys, unseen_names(self.schema))
+        end = joins.Side.of(self.keys, self.needs_keys, unseen_names(self.schema))
         return Flow(self.flow, (end,))
 
 
@@ -137,8 +137,8 @@ def semi_join(lowering: Lowering, join: nodes.SemiJoin, node: Node, *flows: Flow
 
     needs_right_keys = True
     sides = (
-        Flow(left.flow, (joins.Side(left.keys, left.needs_keys),)),
-        Flow(right, (joins.Side(keys, needs_right_keys, keys),)),
+        Flow(left.flow, (joins.Side.of(left.keys, left.needs_keys, ()),)),
+        Flow(right, (joins.Side.of(keys, needs_right_keys, keys),)),
     )
     merge = joins.JoinRows("left" if join.is_anti else "inner", left.keys, keys, "_right")
     merge.trusts_keys = all(match.is_checked for match in matches)
