@@ -17,6 +17,7 @@ import gristmill as gm
 import pytest
 from conftest import choose
 from gristmill._client import display, record_table, session
+from gristmill._dataset import source_columns
 
 pytestmark = pytest.mark.all_cases
 WORDCOUNT = Path(__file__).parents[2] / "examples/python/wordcount.py"
@@ -158,6 +159,15 @@ def test_printing_waits_for_no_job_and_restarts_no_interpreter() -> None:
         before = interpreter.collect()
         assert columns_in(sales) == "item: str, sold: str"
         assert interpreter.collect() == before
+
+
+def test_printing_starts_no_job_that_may_take_long(monkeypatch: pytest.MonkeyPatch) -> None:
+    Path("in.csv").write_text("item,sold\nrye,9\n")
+    assert columns_in(gm.read_csv("*.csv")) == "item: str, sold: str"
+    assert columns_in(gm.read_csv("**/*.csv")) == UNKNOWN
+
+    monkeypatch.setattr(source_columns, "TIMEOUT", -1.0)
+    assert columns_in(gm.read_csv("*.csv")) == UNKNOWN
 
 
 def test_a_dataset_prints_the_types_of_tables_and_declarations(request: pytest.FixtureRequest) -> None:

@@ -111,7 +111,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
     in each run over the same input.
 
     A pair is a tuple of a key and a value. After an action, `counters`, `bad_records` and `profile`
-    describe that action. Printing a Dataset shows the columns that are known without a job.
+    describe that action. Printing a Dataset shows the columns that are known without a call.
 
     Examples:
         >>> def words(line):

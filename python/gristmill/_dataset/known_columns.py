@@ -7,6 +7,7 @@ A type from Python's values has Python's name.
 
 from __future__ import annotations
 
+import time
 from dataclasses import replace
 from typing import Any, Mapping, NamedTuple
 
@@ -15,8 +16,8 @@ from gristmill._client.value_types import Sample, common_name
 from gristmill._codec import arrow, schemas
 from gristmill._codec.nested import LISTS
 from gristmill._codec.schemas import INFERRED, OF_TABLE, Column
+from gristmill._dataset import source_columns
 from gristmill._dataset.annotations import TYPE_NAMES
-from gristmill._dataset.source_columns import find_columns
 from gristmill._operators import each
 from gristmill._plan import nodes
 from gristmill._plan.graph import VALUES, Files
@@ -72,6 +73,7 @@ class DisplaySources(Sources):
     def __init__(self, place: places.Place, tables_only: bool) -> None:
         self.place = place
         self.formats = ("parquet",) if tables_only else ("parquet", "csv", "json")
+        self.deadline = time.monotonic() + source_columns.TIMEOUT
 
     def schema_of(self, read: nodes.ReadFiles | nodes.ReadStored, depth: Depth) -> Schema:
         if isinstance(read, nodes.ReadStored):
@@ -82,8 +84,9 @@ class DisplaySources(Sources):
             return schema_of_types({"value": "str"}, is_closed=True)
 
         found = OPEN
-        if files.name in self.formats and not read.decoder:
-            found = find_columns(self.place, files)
+        is_late = time.monotonic() > self.deadline
+        if files.name in self.formats and not read.decoder and not is_late:
+            found = source_columns.find_columns(self.place, files)
         if not found.columns:
             return named_columns(files)
         return with_declared_types(files, found) if files.name == "csv" else found

@@ -23,8 +23,8 @@ from gristmill._script import context, process
 
 # The number of files that are opened; for JSON, the number of records that are read.
 SAMPLE_SIZE = 100
-# Seconds after which the job is cancelled.
-TIMEOUT = 2.0
+# Seconds after which a job is cancelled, and after which a print starts no further job.
+TIMEOUT = 10.0
 # Without these settings all columns of CSV are text, so no job has to infer their types.
 TYPE_SETTINGS = ("types", "other_type", "is_table")
 
@@ -33,7 +33,9 @@ def find_columns(place: Place, files: Files) -> Schema:
     """Returns `OPEN` if the files cannot be read at once, or without using them up."""
     is_remote = place._cluster or any("://" in path for path in files.paths)
     is_within_job = process.is_supervised or context.CALL.get()
-    if is_remote or is_within_job:
+    # A job cannot be cancelled while it lists files.
+    may_list_long = any("**" in path for path in files.paths)
+    if is_remote or is_within_job or may_list_long:
         return OPEN
 
     settings = {name: value for name, value in files.settings.items() if name not in TYPE_SETTINGS}
