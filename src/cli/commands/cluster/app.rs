@@ -249,7 +249,8 @@ pub(super) fn checked_flags(
     flags: Vec<String>,
     files: &[&str],
 ) -> Result<Vec<String>, Failure> {
-    let entry = entries.iter().find(|entry| entry.brings_code() && entry.name() == kind);
+    let is_pushable = ["streaming", "python", "wasm"].contains(&kind);
+    let entry = entries.iter().find(|entry| is_pushable && entry.brings_code() && entry.name() == kind);
     let entry =
         entry.ok_or_else(|| Failure::Usage(format!("'{kind}' is not a kind of app; use streaming, python or wasm")))?;
     #[cfg(feature = "scripts")]

@@ -381,6 +381,7 @@ fn apps_are_pushed_in_versions_and_found_by_name() {
         ("x map.py -- streaming -mapper map.py -file other.py", "other.py, which is not among"),
         ("x map.py -- streaming -mapper map.py --sandbox=off", "--sandbox=off"),
         ("x map.py -- wordcount", "is not a kind of app"),
+        ("x map.py -- mrjob map.py", "is not a kind of app"),
         ("x map.py lib/map.py -- streaming -mapper map.py", "map.py and lib/map.py have the same name, map.py"),
     ] {
         let told = push(&cluster, what);
