@@ -388,13 +388,11 @@ fn failure(app: &App, store: &Store<HostState>, e: &wasmtime::Error, name: &str)
             let trap = trap.map_or(String::new(), |trap| format!(", and trapped: {trap}"));
             format!("{name} needed {} of memory; the limit is {limit} (--task-memory){trap}", Size(wanted as u64))
         }
-        (Some(trap), None) => format!("{name} trapped: {trap}"),
-        (None, None) => {
-            let what = one_line(&format!("{e:#}"));
-            // Match on the text, because the type of this error is not public.
-            let advice = if what.contains("hostcall") { "; a call may return at most 128 MiB" } else { "" };
-            format!("{name}: {what}{advice}")
+        (Some(Trap::HostcallFuelExhausted), None) => {
+            format!("{name} passed too much data; a call may return at most 128 MiB")
         }
+        (Some(trap), None) => format!("{name} trapped: {trap}"),
+        (None, None) => format!("{name}: {}", one_line(&format!("{e:#}"))),
     };
 
     let status = state.status.as_ref().map_or(String::new(), |status| format!(" (its last status: {status})"));
