@@ -80,8 +80,7 @@ impl Folder {
         let entries = Dir::read_from(&folder).map_err(|e| fail(e.into()))?;
         for entry in entries.flatten() {
             let name = OsStr::from_bytes(entry.file_name().to_bytes());
-            let is_abandoned = file_system::lock_if_abandoned(&folder, name.as_ref()).is_ok();
-            if is_abandoned {
+            if let Ok(_lock) = file_system::lock_if_abandoned(&folder, name.as_ref()) {
                 // A file that cannot be removed is harmless, because nobody reads it.
                 let _ = unlinkat(&folder, entry.file_name(), AtFlags::empty());
             }

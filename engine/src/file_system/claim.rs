@@ -30,6 +30,8 @@ const TRIES: usize = 100;
 pub(crate) struct Claim {
     folder: PathBuf,
     lock: Option<File>,
+    /// Whether another process has created the lock file.
+    is_taken_over: bool,
 }
 
 impl Claim {
@@ -40,7 +42,7 @@ impl Claim {
     pub(crate) fn create(parent: &Path, prefix: &OsStr, suffix: &str, mode: u32) -> io::Result<Self> {
         let lock = create_locked(parent, prefix, &format!("{suffix}{LOCK}"), mode & 0o666)?;
         let (lock, lock_path) = lock.keep()?;
-        let claim = Self { folder: lock_path.with_extension(""), lock: Some(lock) };
+        let claim = Self { folder: lock_path.with_extension(""), lock: Some(lock), is_taken_over: false };
         DirBuilder::new().mode(mode).create(&claim.folder)?;
         Ok(claim)
     }
@@ -64,7 +66,7 @@ impl Claim {
             Err(e) if e.kind() == io::ErrorKind::NotFound => None,
             Err(_) => return None,
         };
-        Some(Self { folder, lock })
+        Some(Self { folder, lock, is_taken_over: true })
     }
 
     pub(crate) fn folder(&self) -> &Path {
@@ -79,10 +81,11 @@ impl Claim {
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        // Close the file first. NFS would keep an open one under another name.
-        if self.lock.take().is_some() {
-            let _ = fs::remove_file(with_suffix(&self.folder, LOCK));
-        }
+        let Some(lock) = self.lock.take() else { return };
+        // Our own file is closed first, because NFS would keep an open one under another name. The creator of any other
+        // may be alive and about to lock it, and must then find it removed.
+        let _kept_until_removed = self.is_taken_over.then_some(lock);
+        let _ = fs::remove_file(with_suffix(&self.folder, LOCK));
     }
 }
 
@@ -119,7 +122,7 @@ pub fn create_locked(parent: &Path, prefix: &OsStr, suffix: &str, mode: u32) -> 
     Err(io::Error::other("another process keeps removing it"))
 }
 
-/// Locks a file of [`create_locked`].
+/// Locks a file of [`create_locked`]. Keep the lock until the file is removed, because its creator may only be late.
 ///
 /// # Errors
 /// Fails if its creator is still alive, or if that cannot be found out.
@@ -147,6 +150,21 @@ mod tests {
         let name = claim.folder().file_name().unwrap().to_owned();
         claim.lock = None;
         assert_eq!(abandoned(parent.path()), [name]);
+    }
+
+    #[test]
+    fn a_late_creator_finds_its_lock_file_removed() {
+        let parent = tempfile::tempdir().unwrap();
+        let path = parent.path().join("job-late.lock");
+        for _ in 0..200 {
+            let file = File::create(&path).unwrap();
+            let claim = Claim::take_over(parent.path().join("job-late")).unwrap();
+            std::thread::scope(|scope| {
+                scope.spawn(|| drop(claim));
+                file.lock().unwrap();
+                assert!(!path.exists());
+            });
+        }
     }
 
     #[test]

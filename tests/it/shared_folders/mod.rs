@@ -167,7 +167,8 @@ fn a_job_removes_the_folders_of_dead_jobs_on_another_machine_but_not_of_living_o
             hidden_folders() < 2
         });
         living.feed("rye\n");
-        assert_eq!(living.wait().code, Some(0));
+        let ended = living.wait();
+        assert_eq!(ended.code, Some(0), "{ended:?}");
         assert_eq!(second.out("cat store/table"), "oats\nrye\n");
         assert_eq!(second.names("store"), ["table"]);
     });
