@@ -102,6 +102,10 @@ def drawn(seed: object) -> Program:
     names = [*ACTIONS, *WRITES, *WRITES, *["collect", "take 7", "take"] * 3]
     read = [len(steps) - 1, *(chance.randrange(len(steps)) for _ in range(chance.choice([0, 0, 1, 2])))]
     program = Program(tuple(steps), tuple((chance.choice(names), step) for step in read))
+    # Shards are refused after a sample without a seed.
+    operations = {*(step.what for step in steps), *(name for step in steps for name, _ in step.of_rows)}
+    if {"sample", "shard"} <= operations:
+        return drawn(f"{seed}'")
     try:
         Plain(program).predicted()
     except OverflowError:
