@@ -41,6 +41,11 @@ os.environ.update(
 for name in ("GRISTMILL_TOKEN", "GRISTMILL_TOKEN_FILE", "GRISTMILL_MASTER", "GRISTMILL_CONTEXT", "RUST_BACKTRACE", "RUST_LOG"):
     os.environ.pop(name, None)
 
+# The client of Hugging Face overflows with a timeout of over 24 days.
+DAY = 86_400
+if int(os.environ.get("HF_HUB_ETAG_TIMEOUT", 0)) > DAY:
+    os.environ["HF_HUB_ETAG_TIMEOUT"] = str(DAY)
+
 sys.dont_write_bytecode = True
 if PACKAGE not in sys.path:
     sys.path.insert(0, PACKAGE)
