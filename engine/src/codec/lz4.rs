@@ -1,6 +1,5 @@
-//! Decodes LZ4 frames. The decoder of `lz4_flex` treats a file that ends inside a frame as complete. To detect such
-//! truncation, the decoder reads through a [`Walker`], which tracks the frame's fields and knows whether the frame has
-//! ended.
+//! Decodes LZ4 frames. The decoder of `lz4_flex` returns no bytes both for an empty block and at the end of a frame.
+//! So it reads through a [`Walker`], which tracks the frame's fields and knows whether the frame has ended.
 //!
 //! A frame (LZ4 frame format 1.6) has these fields: magic number, flags, rest of the descriptor, blocks with their
 //! sizes before them, a size of zero as the end mark, content checksum.

@@ -306,11 +306,11 @@ fn lz4_frames_with_all_options_are_read() {
 #[test]
 fn empty_lz4_blocks_do_not_end_a_frame() {
     let mut file = encode(Compression::Lz4, b"content");
-    // Insert an empty uncompressed block after the 7-byte header.
-    file.splice(7..7, [0, 0, 0, 0x80]);
+    // Insert an empty uncompressed block after the header, which has 15 bytes with the size of the content.
+    file.splice(15..15, [0, 0, 0, 0x80]);
     assert_eq!(decode(Compression::Lz4, &file).unwrap(), b"content");
-    let error = decode(Compression::Lz4, &file[..11]).unwrap_err();
-    assert!(matches!(error, Error::Truncated { offset: 11, .. }), "{error}");
+    let error = decode(Compression::Lz4, &file[..19]).unwrap_err();
+    assert!(matches!(error, Error::Truncated { offset: 19, .. }), "{error}");
 }
 
 #[test]

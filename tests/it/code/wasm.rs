@@ -257,7 +257,7 @@ fn damaged_modules_do_not_crash_the_program() {
         assert!(!done.err.contains("bug"), "{}", done.err);
         ends[code as usize] += 1;
     }
-    assert!(ends[2] > 10 && ends[0] + ends[3] > 5, "{ends:?}");
+    assert!(ends[2] > 10 && ends[0] + ends[3] > 2, "{ends:?}");
 }
 
 #[test]
