@@ -90,7 +90,7 @@ async fn first(cluster: &Cluster) -> Principal {
 }
 
 async fn add(cluster: &Cluster, admin: &Principal, name: &str, role: &str) -> String {
-    let request = api::AddUserRequest { name: name.into(), role: role.into(), ..Default::default() };
+    let request = api::AddUserRequest { name: name.into(), role: role.into(), inherit: true, ..Default::default() };
     let made = leader(cluster).await.add_user(admin, request).await.unwrap().password;
     let tokens = leader(cluster).await.login("here", login(name, &made)).await.unwrap();
     let fresh = sure(async || leader(cluster).await.authenticate(&tokens.access_token).await).await.unwrap();

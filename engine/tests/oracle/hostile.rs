@@ -41,7 +41,9 @@ fn text(keys: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let line = |(i, key): (usize, &Vec<u8>)| [key, format!(":{i}\nplain{}:{i}\n", i % 700).as_bytes()].concat();
     let one: Vec<u8> = keys.iter().enumerate().flat_map(line).collect();
     let other = keys.iter().rev().enumerate().flat_map(line).collect();
-    vec![one, other]
+    // Files that began with these keys would be refused as binary.
+    let head = b"plain0:0\n".repeat(100);
+    [one, other].map(|lines| [head.clone(), lines].concat()).into()
 }
 
 fn check<K: Kind>(name: &str, keys: &[Vec<u8>]) {
