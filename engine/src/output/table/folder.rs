@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use super::{Addition, Append, Commit, INTENTS, Original, Rewrite, Schema, Table};
 use super::{bad_records_of, check_replaced, is_origins, sample, separate_output};
-use crate::error::Error;
+use crate::error::{Error, Message};
 use crate::file_system::{self, Ability, COPY, Entry, FolderLock, Models, Wait, move_file};
 use crate::output::PartSummary;
 use crate::output::commit::{BAD_RECORDS, Manifest, Pending, SUCCESS, read_manifest, recover};
@@ -187,7 +187,8 @@ impl Staging {
         let mut summaries = Vec::new();
         for (number, rewrite) in commit.rewrites.iter().enumerate() {
             let summary = self.write_copy(number, rewrite, &manifest);
-            let refusal = |e: Error| Error::Table { table: folder.into(), why: rewrite.refusal(e.message()) };
+            let refusal =
+                |e: io::Error| Error::Table { table: self.shown.clone(), why: rewrite.refusal(Message::of(&e)) };
             summaries.push(summary.map_err(refusal)?);
         }
         commit.complete(&summaries).map_err(&refused)?;
