@@ -83,7 +83,7 @@ impl User {
     }
 }
 
-/// The answers of half of the nightly jobs. No input changes or moves, so none of them changes the table's rows.
+/// The answers of half of the nightly jobs. No input changes, moves or goes, so none of them changes the table's rows.
 fn choices_of(growth: Option<Growth>, number: u64) -> Option<TableChoices> {
     let is_yes = number % 4 == 1;
     let answer = Some(is_yes);
@@ -94,7 +94,11 @@ fn choices_of(growth: Option<Growth>, number: u64) -> Option<TableChoices> {
             redo_changed: answer,
             moved: answer,
             restore_dropped: answer,
-            ..TableChoices::default()
+            already_added: answer,
+            drop_deleted: is_yes,
+            // Only a rebuild finds no rows in its partition.
+            new_partitions: is_yes,
+            since: None,
         }),
         Growth::ReplacePartitions => Some(TableChoices { since: Some(u64::MAX), ..TableChoices::default() }),
         Growth::Append => None,
