@@ -18,6 +18,7 @@ pub struct Error {
     pub(super) kind: ErrorKind,
     pub(crate) cause: Cause,
     /// Whether a master has answered that its store fails temporarily.
+    #[cfg_attr(not(feature = "scripts"), expect(dead_code, reason = "only sessions repeat their transfers"))]
     pub(crate) is_store_outage: bool,
     /// What a master has answered, with its advice and its place. Empty for other errors.
     pub(crate) refusal: Message,

@@ -120,6 +120,7 @@ pub(super) fn worker_apps(
         isolation::check(flags.sandbox, &policy, matches)?;
     }
 
+    #[cfg_attr(not(feature = "scripts"), expect(clippy::unnecessary_filter_map, reason = "only scripts are left out"))]
     let chosen = entries.iter().filter_map(|entry| match entry.name() {
         #[cfg(feature = "scripts")]
         streaming::NAME | python::NAME | mrjob::NAME if flags.processes == Processes::Never => None,

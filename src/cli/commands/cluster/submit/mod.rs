@@ -32,7 +32,9 @@ use crate::cli::tree;
 use crate::client::ErrorKind;
 use crate::client::error::Cause;
 use crate::client::jobs::key;
-pub(super) use follow::{bad_records, watch};
+#[cfg(feature = "scripts")]
+pub(super) use follow::bad_records;
+pub(super) use follow::watch;
 use gristmill_engine::sizes::Size;
 use run_flags::Reporting;
 
