@@ -17,6 +17,8 @@ const HAS_DICTIONARY_ID: u8 = 0x01;
 const HAS_CONTENT_CHECKSUM: u8 = 0x04;
 const HAS_CONTENT_SIZE: u8 = 0x08;
 const HAS_BLOCK_CHECKSUMS: u8 = 0x10;
+/// The size field of an uncompressed block without bytes.
+const EMPTY_BLOCK: [u8; 4] = [0, 0, 0, 0x80];
 
 pub(super) struct Lz4<'s> {
     decoder: FrameDecoder<Walker<'s>>,
@@ -153,6 +155,16 @@ impl<'s> Walker<'s> {
         }
     }
 
+    /// The format allows these blocks, but `lz4_flex` refuses them.
+    fn skip_empty_blocks(&mut self) -> io::Result<()> {
+        let is_before_block = self.field == Field::BlockSize && self.remaining == 4;
+        let checksum = if self.block_checksums { 4 } else { 0 };
+        while is_before_block && self.compressed.peek(4)? == EMPTY_BLOCK {
+            self.compressed.skip(4 + checksum)?;
+        }
+        Ok(())
+    }
+
     fn enter_block(&mut self, size: u32) {
         if size == 0 {
             let len = if self.content_checksum { 4 } else { 0 };
@@ -167,6 +179,7 @@ impl<'s> Walker<'s> {
 
 impl Read for Walker<'_> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        self.skip_empty_blocks()?;
         let limit = usize::try_from(self.remaining).map_or(out.len(), |remaining| remaining.min(out.len()));
         let len = self.compressed.read(&mut out[..limit])?;
         self.advance(&out[..len]);
