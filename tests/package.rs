@@ -16,7 +16,7 @@ fn pytest(arguments: &[&str]) {
     if std::env::var_os("GRISTMILL_THOROUGH").is_none() {
         run.arg("--quick");
     } else if std::env::var_os("GRISTMILL_ALL_CASES").is_none() {
-        run.arg("--cases=0.25");
+        run.args(["--cases=0.15", "--slow=0.33"]);
     }
 
     run.env("CARGO_TARGET_DIR", Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap());

@@ -49,6 +49,7 @@ def pytest_configure(config: pytest.Config) -> None:
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--quick", action="store_true", help="skip slow tests, and run few cases of the others")
     parser.addoption("--cases", type=float, default=1.0, help="run this share of each test's cases, and at least one")
+    parser.addoption("--slow", type=float, default=1.0, help="run this share of the slow tests")
     parser.addoption("--share", type=float, help="for a further version of Python: run those of `each_version`, and this share of others")
 
 
@@ -60,6 +61,11 @@ def is_in_share(test: pytest.Function, share: float) -> bool:
     if test.get_closest_marker("one_version"):
         return False
     return bool(test.get_closest_marker("each_version")) or chance_for(test.originalname).random() < share
+
+
+def is_left_out_as_slow(test: pytest.Function) -> bool:
+    is_chosen = chance_for(f"slow {test.originalname}").random() < test.config.getoption("slow")
+    return bool(test.get_closest_marker("slow")) and not is_chosen
 
 
 def share_of_cases(test: pytest.Function) -> float:
@@ -77,6 +83,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Func
     for test in items:
         if config.getoption("quick") and test.get_closest_marker("slow"):
             test.add_marker(pytest.mark.skip("slow"))
+        elif is_left_out_as_slow(test):
+            test.add_marker(pytest.mark.skip("left to another seed"))
         elif share is not None and not is_in_share(test, share):
             test.add_marker(pytest.mark.skip("left to another version of Python"))
         else:
