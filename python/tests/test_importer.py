@@ -23,6 +23,7 @@ import pytest
 from conftest import choose, command, node, wait_until
 from gristmill._calls.function import Function
 from gristmill._importer.keys import versioned_key
+from gristmill._operators import joins
 
 SAMPLES = Path(__file__).parents[2] / "tests/it/cluster/released"
 # A function without a version is found only by the Python that has saved its calls.
@@ -202,3 +203,21 @@ def test_calls_are_found_in_a_job_that_only_finds_columns() -> None:
     prices = gm.read_json("in").map(priced, version="1")
     with gm.local(checkpoint="kept"):
         assert [row["price"] for row in prices.join(gm.read_json("in"), on="n").collect()] == ["old"] * 3
+
+
+@pytest.mark.parametrize("how", ["semi", "anti"])
+@pytest.mark.all_cases
+def test_the_side_of_a_join_keeps_its_arguments(how: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """They are part of the key under which 0.2.0 has saved the calls of a plain function before the join."""
+    sides: list[tuple[Any, ...]] = []
+    create = joins.Side.__init__
+
+    def record(side: joins.Side, *arguments: Any) -> None:
+        sides.append(arguments)
+        create(side, *arguments)
+
+    monkeypatch.setattr(joins.Side, "__init__", record)
+    Path("in.jsonl").write_text('{"id": 1}\n')
+    rows = gm.read_json("in.jsonl")
+    rows.join(rows, on="id", how=how).collect()
+    assert sides[0] == (["id"],)
