@@ -41,7 +41,7 @@ os.environ.update(
 for name in ("GRISTMILL_TOKEN", "GRISTMILL_TOKEN_FILE", "GRISTMILL_MASTER", "GRISTMILL_CONTEXT", "RUST_BACKTRACE", "RUST_LOG"):
     os.environ.pop(name, None)
 
-# The client of Hugging Face overflows with a timeout of over 24 days.
+# huggingface_hub raises OverflowError if this timeout, in seconds, is too long for epoll.
 DAY = 86_400
 if int(os.environ.get("HF_HUB_ETAG_TIMEOUT", 0)) > DAY:
     os.environ["HF_HUB_ETAG_TIMEOUT"] = str(DAY)

@@ -13,7 +13,7 @@ pub(crate) const ACCIDENTS_LEVEL: u32 = 11;
 /// The lowest feature level at which a failed or cancelled job keeps the attempts that were running at its end.
 pub const INTERRUPTED_LEVEL: u32 = 11;
 
-// The next four levels remain so that a log from an earlier release replays to the state that it had then.
+// The next four levels are needed to replay the Raft log of an older release with that release's rules.
 /// The lowest feature level at which a job remembers that it must keep its build.
 pub(crate) const RESTART_LEVEL: u32 = 3;
 /// The lowest feature level at which counters have the limits in [`gristmill_engine::stats::counters`].

@@ -155,7 +155,7 @@ impl<'s> Walker<'s> {
         }
     }
 
-    /// The format allows these blocks, but `lz4_flex` refuses them.
+    /// Skips uncompressed blocks of zero bytes. The format allows them, but `lz4_flex` refuses them.
     fn skip_empty_blocks(&mut self) -> io::Result<()> {
         let is_before_block = self.field == Field::BlockSize && self.remaining == 4;
         let checksum = if self.block_checksums { 4 } else { 0 };

@@ -30,7 +30,7 @@ const TRIES: usize = 100;
 pub(crate) struct Claim {
     folder: PathBuf,
     lock: Option<File>,
-    /// Whether another process has created the lock file.
+    /// Whether the claim comes from [`Claim::abandoned`], so that another process has created its lock file.
     is_taken_over: bool,
 }
 
@@ -82,8 +82,9 @@ impl Claim {
 impl Drop for Claim {
     fn drop(&mut self) {
         let Some(lock) = self.lock.take() else { return };
-        // Our own file is closed first, because NFS would keep an open one under another name. The creator of any other
-        // may be alive and about to lock it, and must then find it removed.
+        // Close our own lock file before removing it, because NFS would keep an open file under another name.
+        // Keep another process's file locked until it is removed. That process may have just created it. If it got the
+        // lock in between, it would go on without a lock file, and the next job would delete its folder.
         let _kept_until_removed = self.is_taken_over.then_some(lock);
         let _ = fs::remove_file(with_suffix(&self.folder, LOCK));
     }
@@ -122,7 +123,8 @@ pub fn create_locked(parent: &Path, prefix: &OsStr, suffix: &str, mode: u32) -> 
     Err(io::Error::other("another process keeps removing it"))
 }
 
-/// Locks a file of [`create_locked`]. Keep the lock until the file is removed, because its creator may only be late.
+/// Locks a file of [`create_locked`]. Hold the lock until the file is removed: its creator may be alive, and about
+/// to lock it.
 ///
 /// # Errors
 /// Fails if its creator is still alive, or if that cannot be found out.

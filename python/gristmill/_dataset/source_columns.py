@@ -33,7 +33,7 @@ def find_columns(place: Place, files: Files) -> Schema:
     """Returns `OPEN` if the files cannot be read at once, or without using them up."""
     is_remote = place._cluster or any("://" in path for path in files.paths)
     is_within_job = process.is_supervised or context.CALL.get()
-    # A job cannot be cancelled while it lists files.
+    # A recursive glob may take long to list, and `TIMEOUT` cannot interrupt the listing.
     may_list_long = any("**" in path for path in files.paths)
     if is_remote or is_within_job or may_list_long:
         return OPEN

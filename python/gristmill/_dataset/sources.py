@@ -459,7 +459,7 @@ def run(
         checkpoint = place._checkpoint
         checkpoint_folder = None
         if checkpoint and place._cluster:
-            # The program refuses it, and says why.
+            # `submit` refuses a checkpoint for a job file. Pass it on, so that the user is told.
             checkpoint_folder = checkpoint.folder
         elif checkpoint:
             job = checkpoints.Identity(

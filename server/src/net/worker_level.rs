@@ -10,7 +10,7 @@ use tonic::metadata::MetadataMap;
 
 /// Header with the level in decimal.
 const HEADER: &str = "gristmill-level";
-/// Level of the only release whose workers offer [`CARE_APP`], but do not send their level.
+/// Feature level of release 0.2.0. Its workers send no level, but unlike older workers they offer [`CARE_APP`].
 const UNANNOUNCED_LEVEL: u32 = 10;
 
 /// Adds the level of this build to the headers of a registration.

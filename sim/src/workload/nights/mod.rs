@@ -83,7 +83,8 @@ impl User {
     }
 }
 
-/// The answers of half of the nightly jobs. No input changes, moves or goes, so none of them changes the table's rows.
+/// Table options for every second nightly job. They concern changed, moved or deleted inputs, which these runs never
+/// have, so the table's expected rows stay the same.
 fn choices_of(growth: Option<Growth>, number: u64) -> Option<TableChoices> {
     let is_yes = number % 4 == 1;
     let answer = Some(is_yes);
@@ -96,7 +97,7 @@ fn choices_of(growth: Option<Growth>, number: u64) -> Option<TableChoices> {
             restore_dropped: answer,
             already_added: answer,
             drop_deleted: is_yes,
-            // Only a rebuild finds no rows in its partition.
+            // This check fails if the table has rows, so only a rebuild, which removes them, can pass it.
             new_partitions: is_yes,
             since: None,
         }),
