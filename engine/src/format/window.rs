@@ -62,11 +62,19 @@ impl Window<'_> {
         }
 
         let records = format.cut_known(None, bytes, start, bytes.len());
-        if !records.is_empty() {
-            return Some(self.from + records.start as u64);
+        if records.is_empty() {
+            return if self.reaches_end() { Some(self.len) } else { None };
         }
 
-        if self.reaches_end() { Some(self.len) } else { None }
+        // A tag that the window cuts off may begin a record, or may be any other markup.
+        if let Format::Marked(marks) = format
+            && marks.is_sequential()
+            && !self.reaches_end()
+            && marks.first(&bytes[records.start..]) == 0
+        {
+            return None;
+        }
+        Some(self.from + records.start as u64)
     }
 
     fn cut_fixed(&self, size: u64, range: Range<u64>) -> Option<Range<usize>> {
@@ -90,6 +98,15 @@ mod tests {
 
     use super::*;
     use crate::format::delimiter::Delimiter;
+
+    #[test]
+    fn a_tag_that_the_window_cuts_off_is_no_record() {
+        let bytes = b"x</p><p/>";
+        let format: Format = "xml:p".parse().unwrap();
+        let find = |to: usize| Window { bytes: &bytes[..to], from: 0, len: 9 }.record_from(format, 1);
+        assert_eq!(find(2), None);
+        assert_eq!(find(9), Some(5));
+    }
 
     proptest! {
         #[test]
