@@ -1,10 +1,10 @@
 //! Parses dates and times in ISO 8601 with `jiff`, for cells of CSV and for the date types of Rust programs.
 //!
 //! `jiff` accepts more than it returns: it takes the date out of a timestamp, drops an offset or the name of a zone, and
-//! reads a leap second as the second before it. So it gets the date, the time and the offset apart, each checked to be
+//! reads a leap second as the second before it. So it gets the local time and the offset apart, each checked to be
 //! nothing else.
 
-use jiff::civil::{Date, ISOWeekDate, Time};
+use jiff::civil::{Date, DateTime, ISOWeekDate, Time};
 use jiff::fmt::temporal::DateTimeParser;
 use jiff::tz::TimeZoneDatabase;
 
@@ -18,49 +18,69 @@ pub fn parse_date(text: &str) -> Option<i32> {
         return None;
     }
 
-    let date: Date = if text.contains('W') { text.parse::<ISOWeekDate>().ok()?.date() } else { text.parse().ok()? };
-    if date.year() < 1 {
-        return None;
-    }
-    i32::try_from(date.duration_since(EPOCH).as_hours() / 24).ok()
+    let date = if text.contains('W') { text.parse::<ISOWeekDate>().ok()?.date() } else { text.parse().ok()? };
+    days_since_epoch(date)
 }
 
 /// A time of day without an offset, in nanoseconds since midnight.
 pub fn parse_time(text: &str) -> Option<i64> {
-    parse_clock(text.strip_prefix('T').unwrap_or(text))
-}
-
-fn parse_clock(text: &str) -> Option<i64> {
-    if !has_only_digits_and(b":.,", text) {
-        return None;
-    }
-
-    let tens_of_seconds = text.bytes().filter(u8::is_ascii_digit).nth("HHMM".len());
-    let is_leap_second = tens_of_seconds == Some(b'6');
-    if is_leap_second {
+    let clock = text.strip_prefix('T').unwrap_or(text);
+    if clock_len(clock) < clock.len() || is_leap_second(clock) {
         return None;
     }
 
     // Without the `T`, `jiff` refuses a time such as 1201, which could also be a month and a day.
-    let time: Time = ["T", text].concat().parse().ok()?;
-    i64::try_from(time.duration_since(Time::midnight()).as_nanos()).ok()
+    ["T", clock].concat().parse().ok().map(nanos_since_midnight)
 }
 
 /// A [`Value::Instant`] if the text has an offset, and otherwise a [`Value::DateTime`]. A date alone means midnight.
 pub fn parse_date_time(text: &str) -> Option<Value<'static>> {
-    let Some((date, rest)) = text.split_once(['T', 't', ' ']) else {
-        return Some(Value::DateTime(start_of(parse_date(text)?)));
-    };
+    let date_len = text.bytes().take_while(|byte| matches!(byte, b'0'..=b'9' | b'-' | b'W')).count();
+    let (date, rest) = text.split_at(date_len);
+    if rest.is_empty() {
+        return Some(Value::DateTime(start_of(parse_date(date)?)));
+    }
 
-    let clock_len = rest.bytes().take_while(|byte| matches!(byte, b'0'..=b'9' | b':' | b'.' | b',')).count();
-    let (clock, zone) = rest.split_at(clock_len);
-    let local = start_of(parse_date(date)?) + i128::from(parse_clock(clock)?);
+    let rest = rest.strip_prefix(['T', 't', ' '])?;
+    let (clock, zone) = rest.split_at(clock_len(rest));
+    if is_leap_second(clock) {
+        return None;
+    }
+
+    let (days, nanos) = if date.contains('W') {
+        (parse_date(date)?, parse_time(clock)?)
+    } else {
+        let local: DateTime = text[..text.len() - zone.len()].parse().ok()?;
+        (days_since_epoch(local.date())?, nanos_since_midnight(local.time()))
+    };
+    let local = start_of(days) + i128::from(nanos);
     if zone.is_empty() {
         return Some(Value::DateTime(local));
     }
 
     let offset = parse_offset(zone.strip_prefix(' ').unwrap_or(zone))?;
     Some(Value::Instant(local - i128::from(offset) * SECOND))
+}
+
+fn days_since_epoch(date: Date) -> Option<i32> {
+    if date.year() < 1 {
+        return None;
+    }
+    i32::try_from(date.duration_since(EPOCH).as_hours() / 24).ok()
+}
+
+fn nanos_since_midnight(time: Time) -> i64 {
+    time.duration_since(Time::midnight()).as_nanos() as i64
+}
+
+/// Number of leading bytes that may belong to a time of day without an offset.
+fn clock_len(text: &str) -> usize {
+    text.bytes().take_while(|byte| matches!(byte, b'0'..=b'9' | b':' | b'.' | b',')).count()
+}
+
+fn is_leap_second(clock: &str) -> bool {
+    let tens_of_seconds = clock.bytes().filter(u8::is_ascii_digit).nth("HHMM".len());
+    tens_of_seconds == Some(b'6')
 }
 
 /// An offset from UTC of less than a day, in seconds. Databases also write UTC as a word.

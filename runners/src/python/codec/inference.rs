@@ -15,8 +15,6 @@ use super::exported::{self, First};
 
 /// The spellings of floats without digits that programs write. Others, such as `Nan` and `INF`, may be names.
 const FLOAT_WORDS: [&str; 5] = ["nan", "NaN", "inf", "Inf", "Infinity"];
-/// The length of `2026-03-01`.
-const DATE_LEN: usize = 10;
 const NANOS_PER_MICRO: u32 = 1000;
 /// With a plus sign, an integer of so many digits is taken for a phone number.
 const PHONE_DIGITS: usize = 8;
@@ -162,9 +160,7 @@ impl Allowed {
             return Self::only(Inferred::Bool);
         }
 
-        if let [_, _, _, _, b'-', _, _, b'-', _, _, ..] = text.as_bytes()
-            && let Some(allowed) = Self::by_timestamp(text)
-        {
+        if let Some((_, allowed)) = Self::parse_timestamp(text) {
             return allowed;
         }
 
@@ -201,21 +197,23 @@ impl Allowed {
         Some(allowed)
     }
 
-    /// Accepts only the usual form of ISO 8601, with dashes and colons. Its other forms look like numbers and codes.
-    fn by_timestamp(text: &str) -> Option<Self> {
-        let clock = text.get(DATE_LEN..)?;
-        if !matches!(clock.as_bytes(), [] | [b'T' | b' ', _, _, b':', ..]) {
+    /// A timestamp, and the types that it allows. Accepts only the usual form of ISO 8601, with dashes and colons. Its
+    /// other forms look like numbers and codes.
+    pub(super) fn parse_timestamp(text: &str) -> Option<(Value<'static>, Self)> {
+        let [_, _, _, _, b'-', _, _, b'-', _, _, clock @ ..] = text.as_bytes() else { return None };
+        if !matches!(clock, [] | [b'T' | b' ', _, _, b':', ..]) {
             return None;
         }
 
-        let fraction = clock.split_once(['.', ',']).map_or("", |(_, fraction)| fraction);
-        let mut lost_digits = fraction.bytes().take_while(u8::is_ascii_digit).skip(FRACTION_DIGITS);
-        if lost_digits.any(|digit| digit != b'0') {
-            return Some(Self::NONE);
+        let fraction = clock.iter().skip_while(|byte| !matches!(byte, b'.' | b',')).skip(1);
+        let mut lost_digits = fraction.take_while(|byte| byte.is_ascii_digit()).skip(FRACTION_DIGITS);
+        if lost_digits.any(|digit| *digit != b'0') {
+            return Some((Value::Null, Self::NONE));
         }
 
-        let allowed = Self::by_moment(&iso::parse_date_time(text)?);
-        Some(if clock.is_empty() { allowed.with(Inferred::Date) } else { allowed })
+        let moment = iso::parse_date_time(text)?;
+        let allowed = Self::by_moment(&moment);
+        Some((moment, if clock.is_empty() { allowed.with(Inferred::Date) } else { allowed }))
     }
 
     /// For a timestamp that begins with its year.

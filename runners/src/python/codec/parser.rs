@@ -62,6 +62,13 @@ impl Parser {
         self.number(cell)?.float()
     }
 
+    /// The value of a cell in a column of inferred timestamps, if it has the usual form.
+    fn usual_timestamp(&self, cell: &[u8]) -> Option<Value<'static>> {
+        let inferred = self.inferred?;
+        let (moment, allowed) = Allowed::parse_timestamp(str::from_utf8(cell).ok()?)?;
+        if allowed.contains(inferred) { Some(moment) } else { None }
+    }
+
     #[inline]
     fn number(&self, cell: &[u8]) -> Option<Number> {
         let number = self.spelling.number(cell)?;
@@ -75,6 +82,7 @@ impl Parser {
             Kind::Str => return Ok(Value::Text(cell)),
             Kind::Int if let Some(int) = self.usual_int(&cell) => return Ok(Value::Int(int.into())),
             Kind::Float if let Some(float) = self.usual_float(&cell) => return Ok(Value::Float(float)),
+            Kind::Datetime if let Some(moment) = self.usual_timestamp(&cell) => return Ok(moment),
             _ => {}
         }
 
