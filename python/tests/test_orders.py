@@ -198,7 +198,7 @@ def test_ordering_categories_keeps_the_types() -> None:
     totals = data.group_by("x").agg(n=("n", "min"), most=("x", "max")).to_arrow()
     assert totals.to_pydict() == {"x": [None, "low", "high"], "n": [1, 2, 0], "most": [None, "low", "high"]}
     assert totals["n"].type == pa.int8()
-    assert [row["max"] for row in data.describe()] == [2, "high"]
+    assert [row["max"] for row in data.describe()] == ["2", "high"]
 
 
 @pytest.mark.slow

@@ -146,9 +146,9 @@ def test_a_function_may_give_the_key() -> None:
 def test_describe_takes_columns_of_any_type(hide: Callable[[Any], Any]) -> None:
     rows = hide(gm.from_list([{"n": 1, "name": "rye", "tags": [2]}, {"n": 3, "name": "oats"}, {"n": 5, "name": None}]))
     assert [tuple(row.values()) for row in rows.describe()] == [
-        ("n", 3, 0, 3.0, 2.0, 1, 5),
+        ("n", 3, 0, 3.0, 2.0, "1", "5"),
         ("name", 2, 1, None, None, "oats", "rye"),
-        ("tags", 1, 2, None, None, [2], [2]),
+        ("tags", 1, 2, None, None, "[2]", "[2]"),
     ]
     assert rows.filter(lambda row: row["n"] > 9).mean("n") is None
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import functools
 import importlib.util
-from typing import TYPE_CHECKING, Any, Iterable, Iterator
+from typing import TYPE_CHECKING, Any, Callable, Iterable, Iterator
 
 from gristmill._codec.zones import with_common_zones
 
@@ -36,6 +36,37 @@ def types_in(type_: pa.DataType) -> Iterator[pa.DataType]:
     else:
         for n in range(type_.num_fields):
             yield from types_in(type_.field(n).type)
+
+
+def with_leaves(type_: pa.DataType, leaf: Callable[[pa.DataType], pa.DataType]) -> pa.DataType:
+    """Applies `leaf` to each type within `type_` that is not a list, struct or map."""
+    import pyarrow
+
+    def converted(field: pa.Field) -> pa.Field:
+        return field.with_type(with_leaves(field.type, leaf))
+
+    name = name_of(type_)
+    if name == "struct":
+        return pyarrow.struct(list(map(converted, type_)))
+    if name == "map":
+        return pyarrow.map_(
+            converted(type_.key_field), converted(type_.item_field), type_.keys_sorted
+        )
+    if name == "list":
+        return pyarrow.list_(converted(type_.value_field))
+    if name == "fixed_size_list":
+        return pyarrow.list_(converted(type_.value_field), type_.list_size)
+    if name == "large_list":
+        return pyarrow.large_list(converted(type_.value_field))
+    return leaf(type_)
+
+
+def without_views(type_: pa.DataType) -> pa.DataType:
+    """Replaces the views of text and of bytes within a type. pyarrow can do little with them."""
+    import pyarrow
+
+    plain = {"string_view": pyarrow.large_string(), "binary_view": pyarrow.large_binary()}
+    return with_leaves(type_, lambda leaf: plain.get(name_of(leaf), leaf))
 
 
 def name_of(type_: pa.DataType) -> str:
@@ -188,8 +219,7 @@ def compact(batch: pa.RecordBatch) -> pa.RecordBatch:
     def compact_column(array: pa.Array) -> pa.Array:
         name = name_of(array.type)
         if name in ("string_view", "binary_view"):
-            plain = pyarrow.large_string() if name == "string_view" else pyarrow.large_binary()
-            return array.cast(plain).cast(array.type)
+            return array.cast(without_views(array.type)).cast(array.type)
 
         if name != "dictionary" or array.type.ordered:
             return array
@@ -256,7 +286,8 @@ def concatenated(batches: Iterable[pa.RecordBatch]) -> pa.Table | None:
 
 
 def with_plain_types(tables: list[pa.Table]) -> list[pa.Table]:
-    """Where a column's type differs between tables, decodes dictionaries and converts zones to UTC.
+    """Where a column's type differs between tables, decodes dictionaries and views, and converts
+    zones to UTC.
 
     The writers do the same. pyarrow would refuse to concatenate such columns.
     """
@@ -281,6 +312,8 @@ def with_plain_types(tables: list[pa.Table]) -> list[pa.Table]:
             elif getattr(type_, "tz", None):
                 target = pyarrow.timestamp(type_.unit, "UTC")
             else:
+                target = without_views(type_)
+            if target == type_:
                 continue
 
             column = table.column(index).cast(target)

@@ -19,6 +19,7 @@ from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from typing import Any, Iterable
 
+from gristmill._codec.cells import is_array
 from gristmill._codec.classes import dumps
 from gristmill._codec.types import (
     TAG_MARK,
@@ -338,8 +339,15 @@ def next_below(x: float) -> float:
 
 
 def frozen(record: Any) -> Any:
+    """The key of a whole record. A column that is None equals an absent one, as in any table."""
+    if type(record) is not dict:
+        return frozen_value(record)
+    return frozen_value({name: cell for name, cell in record.items() if cell is not None})
+
+
+def frozen_value(record: Any) -> Any:
     """Converts a record to a hashable key that is equal for equal records, even if they contain
-    dictionaries, lists or sets.
+    dictionaries, lists, sets or arrays.
     """
     if type(record) in PLAIN:
         return record
@@ -349,20 +357,22 @@ def frozen(record: Any) -> Any:
     if is_taken_apart and type(record).__module__ not in ("builtins", "collections"):
         refuse_custom_equality(type(record))
     if isinstance(record, dict):
-        return b"\0dict", frozenset((name, frozen(value)) for name, value in record.items())
+        return b"\0dict", frozenset((name, frozen_value(value)) for name, value in record.items())
 
     if isinstance(record, (list, tuple)):
-        items = tuple(map(frozen, record))
+        items = tuple(map(frozen_value, record))
         return (b"\0list", items) if isinstance(record, list) else items
 
     if hasattr(type(record), "__dataclass_fields__"):
         name = b"\0" + type(record).__qualname__.encode()
-        return name, tuple(map(frozen, compared_fields(record)))
+        return name, tuple(map(frozen_value, compared_fields(record)))
 
     if isinstance(record, set):
         return frozenset(record)
     if isinstance(record, bytearray):
         return bytes(record)
+    if is_array(record):
+        return frozen_value(built_in_equivalent(record))
     return record
 
 
@@ -372,6 +382,8 @@ def as_tuples(key: Any) -> Any:
         return tuple((name, as_tuples(key[name])) for name in sorted(key))
     if isinstance(key, (list, tuple)):
         return tuple(map(as_tuples, key))
+    if is_array(key):
+        return as_tuples(built_in_equivalent(key))
     return key
 
 

@@ -623,12 +623,16 @@ def from_objects(name: str, values: list[Any], like: pa.Array | None) -> Any:
 
 
 def from_numbers(array: np.ndarray, like: pa.Array) -> pa.Array:
-    """Restores the time zone and nulls of `like`.
+    """Restores the time zone, the nulls and the width of `like`.
 
     NumPy has no time zones, and represents missing floats as NaN.
     """
     import numpy
     import pyarrow
+
+    if array.dtype == numpy.int64 and is_narrow_integer(like.type):
+        with contextlib.suppress(pyarrow.ArrowInvalid):
+            return pyarrow.array(array).cast(like.type)
 
     has_floats = array.dtype.kind == "f"
     has_timestamps = array.dtype.kind == "M"
@@ -713,7 +717,22 @@ def as_arrays(batch: pa.RecordBatch) -> dict[str, np.ndarray]:
         return converted
 
     names = distinct_names(batch.schema.names)
-    return {name: array(with_plain_dates(column)) for name, column in zip(names, batch.columns)}
+    columns = (with_wide_integers(with_plain_dates(column)) for column in batch.columns)
+    return dict(zip(names, map(array, columns)))
+
+
+def with_wide_integers(column: pa.Array) -> pa.Array:
+    """Casts a column of narrow integers to int64.
+
+    Beside a missing value they are Python's integers. NumPy would let them wrap in other batches.
+    """
+    return column.cast("int64") if is_narrow_integer(column.type) else column
+
+
+def is_narrow_integer(type_: pa.DataType) -> bool:
+    if name_of(type_) == "dictionary":
+        type_ = type_.value_type
+    return name_of(type_) in ("int", "uint") and type_.bit_width < 64
 
 
 def has_matrices(type_: pa.DataType) -> bool:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Callable
 
 from gristmill._codec import moments, tensors
-from gristmill._codec.arrow import DECIMAL_DIGITS, name_of, types_in
+from gristmill._codec.arrow import DECIMAL_DIGITS, name_of, types_in, with_leaves
 from gristmill._codec.columns import row_builder
 from gristmill._codec.moments import time_of as time_of
 from gristmill._script.failures import UserError
@@ -23,29 +23,6 @@ IsOwn = Callable[[Any], bool]
 # The entry of a field's metadata that marks Parquet's intervals. See
 # engine/src/row/parquet/annotations.rs.
 INTERVAL = (b"gristmill.parquet_type", b"INTERVAL")
-
-
-def with_leaves(type_: pa.DataType, leaf: Callable[[pa.DataType], pa.DataType]) -> pa.DataType:
-    """Applies `leaf` to each type within `type_` that is not a list, struct or map."""
-    import pyarrow
-
-    def converted(field: pa.Field) -> pa.Field:
-        return field.with_type(with_leaves(field.type, leaf))
-
-    name = name_of(type_)
-    if name == "struct":
-        return pyarrow.struct(list(map(converted, type_)))
-    if name == "map":
-        return pyarrow.map_(
-            converted(type_.key_field), converted(type_.item_field), type_.keys_sorted
-        )
-    if name == "list":
-        return pyarrow.list_(converted(type_.value_field))
-    if name == "fixed_size_list":
-        return pyarrow.list_(converted(type_.value_field), type_.list_size)
-    if name == "large_list":
-        return pyarrow.large_list(converted(type_.value_field))
-    return leaf(type_)
 
 
 def has_nanoseconds(type_: pa.DataType) -> bool:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Iterator, Mapping, Sequence
 
 from gristmill._codec import arrow, tensors
-from gristmill._codec.nearest import with_leaves
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -180,14 +179,8 @@ def taken(array: pa.Array, indexes: pa.Array) -> pa.Array:
     """Like `take`, which pyarrow lacks for views of text and of bytes."""
     import pyarrow
 
-    def without_view(type_: pa.DataType) -> pa.DataType:
-        name = arrow.name_of(type_)
-        if name == "string_view":
-            return pyarrow.large_string()
-        return pyarrow.large_binary() if name == "binary_view" else type_
-
     try:
         return array.take(indexes)
     except pyarrow.ArrowNotImplementedError:
-        plain = array.cast(with_leaves(array.type, without_view))
+        plain = array.cast(arrow.without_views(array.type))
         return plain.take(indexes).cast(array.type)

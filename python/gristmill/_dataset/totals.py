@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import difflib
+from decimal import Decimal
 from typing import Any, Mapping, Sequence, Tuple, Union
 
 from gristmill._plan.nodes import Aggregate, Total
@@ -82,4 +83,26 @@ def described(names: Sequence[str], totals: Mapping[str, Any]) -> list[dict[str,
         count = totals[f"count {n}"]
         statistics = {function: totals[f"{function} {n}"] for function in STATISTICS}
         rows.append({"column": name, "count": count, "nulls": totals["rows"] - count, **statistics})
+
+    for function in ("min", "max"):
+        give_one_type(rows, function)
     return rows
+
+
+def give_one_type(rows: list[dict[str, Any]], name: str) -> None:
+    """Turns the cells of a column into text if no table could hold them together."""
+    with_cells = [row for row in rows if row[name] is not None]
+    kinds = {kind_of(row[name]) for row in with_cells}
+    if len(kinds) < 2 or kinds in ({int, float}, {int, Decimal}):
+        return
+
+    for row in with_cells:
+        row[name] = str(row[name])
+
+
+def kind_of(cell: Any) -> object:
+    """A value that is equal for two cells if one column can surely hold both."""
+    if isinstance(cell, (list, tuple, dict)):
+        return id(cell)
+    has_zone = getattr(cell, "tzinfo", None) is not None
+    return (type(cell), has_zone) if has_zone else type(cell)
