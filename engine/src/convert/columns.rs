@@ -31,6 +31,10 @@ impl App for FindColumns {
                     return Some(());
                 }
                 Record::File(_) => return Some(()),
+                Record::Batch(batch) if !self.has_types && !batch.is_empty() => {
+                    row_fields.add_names(&batch);
+                    return Some(());
+                }
                 Record::Batch(batch) => batch.columns(),
                 Record::Ending(ending) => ending.columns,
             };

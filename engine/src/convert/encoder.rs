@@ -174,9 +174,7 @@ impl Encoder {
 
     /// Stores a batch as one record for each folder, or else for each row.
     fn store(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), Message> {
-        if self.format == OutputFormat::Parquet
-            && let Some(batches) = folders::divide(batch, &self.partition_by)
-        {
+        if let Some(batches) = folders::divide(batch, &self.partition_by) {
             for batch in &batches {
                 batch.store(&mut self.buffer, out)?;
             }

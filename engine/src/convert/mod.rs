@@ -24,6 +24,7 @@ mod print;
 mod renames;
 mod stored;
 mod table;
+mod text;
 mod trail;
 
 use std::sync::Arc;
@@ -125,7 +126,7 @@ impl RowFlags {
     pub fn encoder(&self, compress: Option<Compression>) -> Option<Encoder> {
         let format = self.table.format?;
         let mut encoder = Encoder::new(format, compress, self.table.partition_by.clone(), self.table.bounds());
-        encoder.gathers = self.table.gathers_parts && format == OutputFormat::Parquet;
+        encoder.gathers = self.table.gathers_parts;
         Some(encoder)
     }
 

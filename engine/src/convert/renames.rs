@@ -34,10 +34,17 @@ pub(super) fn check_first_rows(table: &Columns, part: &[u8], new_columns: &[Stri
 
     // Ignore damaged records here. The writer reports them.
     let _ = records::read(part, |record| {
-        if let Record::Row(row) = Record::of(record)? {
-            fields.add(&row, has_types);
+        match Record::of(record)? {
+            Record::Row(row) => {
+                fields.add(&row, has_types);
+                rows += 1;
+            }
+            Record::Batch(batch) if !batch.is_empty() => {
+                fields.add_names(&batch);
+                rows += batch.len();
+            }
+            _ => {}
         }
-        rows += 1;
         if rows < SAMPLED_ROWS { Some(()) } else { None }
     });
     check(table, &Columns::of_rows(fields), OutputFormat::Jsonl, new_columns)

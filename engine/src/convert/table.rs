@@ -1,4 +1,4 @@
-//! Writes stored rows, batches and files as one file of the output's format.
+//! Writes stored rows, batches and files as one file of the output's format. `text` has CSV and JSON.
 
 use std::io::{self, BufWriter, Write};
 use std::ops::Range;
@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 
 use super::bounds::{Bounds, Rest};
 use super::stored::{Ending, Record};
+use super::text;
 use super::trail::Trail;
 use crate::codec::Compression;
 use crate::error::{Error, Message};
@@ -17,7 +18,7 @@ use crate::output::PartSummary;
 use crate::output::table::stored::Checksummed;
 use crate::row::columns::Columns;
 use crate::row::parquet::{Layout, Reader, Writer};
-use crate::row::{Batch, OutputFormat, Value, text};
+use crate::row::{Batch, OutputFormat, Value};
 use crate::scratch::{Mapping, Scratch, Temporary};
 
 /// Block size in bytes for reading stored rows, and for buffering the output file.
@@ -148,7 +149,7 @@ impl Table<'_> {
                     }
                 }
             }
-            _ => self.write_text(rows, &mut file)?,
+            _ => text::write(self, rows, skipped, &mut file)?,
         };
 
         file.flush()?;
@@ -157,7 +158,7 @@ impl Table<'_> {
 
     /// Calls `f` with each record until the file is full. To signal a full file, `f` returns the index, within the
     /// record, of the first row that does not fit.
-    fn fill(
+    pub(super) fn fill(
         &self,
         rows: Rows<'_>,
         mut f: impl FnMut(Record<'_>, &[u8]) -> io::Result<Option<usize>>,
@@ -178,7 +179,7 @@ impl Table<'_> {
         Ok(rest)
     }
 
-    fn unfit(&self, row: &Value<'_>, why: impl Into<Message>) -> io::Error {
+    pub(super) fn unfit(&self, row: &Value<'_>, why: impl Into<Message>) -> io::Error {
         let why = why.into();
         io::Error::other(Error::Unfit { format: self.format.name(), row: row.excerpt(), why })
     }
@@ -348,46 +349,5 @@ impl Table<'_> {
             }
         }
         Ok(rows)
-    }
-
-    fn write_text(&self, rows: Rows<'_>, file: &mut dyn Write) -> io::Result<(u64, Option<Rest>)> {
-        let mut line = Vec::new();
-        let mut records = 0;
-        let fields = &self.columns.fields;
-        if self.format == OutputFormat::Csv {
-            let names: Vec<_> = fields.all.iter().map(|(name, _)| Value::text(name)).collect();
-            let cells: Vec<_> = names.iter().collect();
-            let unfit = |why| io::Error::other(Error::Unfit { format: "csv", row: "of names".into(), why });
-            text::csv_row(&cells, self.escapes_formulas, &mut line).map_err(unfit)?;
-            file.write_all(&line)?;
-        }
-
-        let mut bytes = line.len() as u64;
-        let rest = self.fill(rows, |record, _| {
-            let row = match record {
-                Record::Row(row) => row,
-                Record::Batch(batch) if batch.is_empty() => return Ok(None),
-                _ => return Err(io::Error::other(DAMAGED)),
-            };
-            line.clear();
-            let written = match self.format {
-                OutputFormat::Csv => {
-                    let cells = fields.arrange(&row).map_err(|why| self.unfit(&row, why))?;
-                    text::csv_row(&cells, self.escapes_formulas, &mut line)
-                }
-                _ => row.json(&mut line).map(|()| line.push(b'\n')),
-            };
-
-            written.map_err(|why| self.unfit(&row, why))?;
-            if self.bounds.room(records, || bytes, line.len()) == 0 {
-                return Ok(Some(0));
-            }
-
-            records += 1;
-            bytes += line.len() as u64;
-            file.write_all(&line)?;
-            Ok(None)
-        })?;
-        Ok((records, rest))
     }
 }

@@ -12,6 +12,7 @@ use crate::codec::has_parquet_magic;
 use crate::error::{Error, Message};
 use crate::format::Format;
 use crate::format::warnings::InputWarning;
+use crate::row::lines::JsonLines;
 use crate::row::parquet::Reader;
 use crate::row::{Batch, Group, ReadAt};
 use crate::scratch::Mapping;
@@ -252,18 +253,14 @@ impl ReadOptions {
 
     /// Appends each row as a line of JSON, or as the plain text of its only column.
     fn write_lines(&self, batch: &Batch, out: &mut Vec<u8>) -> io::Result<()> {
-        let is_plain = self.writes_plain_text();
         let invalid = |reason: Message| io::Error::new(io::ErrorKind::InvalidData, reason);
+        if !self.writes_plain_text() {
+            let lines = JsonLines::new(batch).map_err(invalid)?;
+            return (0..batch.len()).try_for_each(|row| lines.write(row, out)).map_err(invalid);
+        }
 
-        for row in batch.rows() {
-            let row = row.map_err(invalid)?;
-            if is_plain {
-                for (_, cell) in row.fields() {
-                    cell.plain(out).map_err(invalid)?;
-                }
-            } else {
-                row.json(out).map_err(invalid)?;
-            }
+        for cell in batch.cells(0).map_err(invalid)? {
+            cell.plain(out).map_err(invalid)?;
             out.push(b'\n');
         }
         Ok(())

@@ -1,7 +1,7 @@
 //! Typed rows, which jobs read from Parquet inputs and write for `--output-format`.
 //!
-//! A row is a [`Value::Struct`]. `stored` encodes rows between passes, `text` writes them as JSON or CSV, and `parquet`
-//! reads and writes Parquet files and Arrow batches. `schema` and `columns` infer a single type for each column.
+//! A row is a [`Value::Struct`]. `stored` encodes rows between passes, `text` writes them as JSON or CSV, and `lines`
+//! does so for batches. `parquet` reads and writes Parquet files and Arrow batches. `schema` and `columns` infer a single type for each column.
 //! `cells` collects one column of a batch, and `column` reads one. `filter` selects rows, and `display` formats them for a terminal.
 //! `iso` parses dates and times. `docs/reference/formats.md` has the table of conversions.
 
@@ -14,6 +14,7 @@ pub(crate) mod display;
 mod filter;
 #[cfg(feature = "iso")]
 pub mod iso;
+pub(crate) mod lines;
 #[cfg_attr(not(feature = "parquet"), path = "parquet/absent.rs")]
 pub(crate) mod parquet;
 mod parse;
@@ -179,16 +180,23 @@ pub enum Level {
 /// # Errors
 /// Fails outside of the years 1 to 9999, the range that Python and most ISO 8601 parsers support.
 pub fn calendar(nanos: i128) -> Result<[i32; 7], String> {
-    let days = i32::try_from(nanos.div_euclid(DAY)).ok();
-    let day = days.and_then(|days| UnixEpochDay::new(days).ok());
-    let date = day.map(UnixEpochDay::to_date).filter(|date| date.year() > 0);
-    let date = date.ok_or("a date lies outside of the years 1 to 9999")?;
+    const OUTSIDE: &str = "a date lies outside of the years 1 to 9999";
+    const DAY_SECONDS: i64 = (DAY / SECOND) as i64;
 
-    let second_of_day = (nanos.rem_euclid(DAY) / SECOND) as i32;
+    // Dividing 64 bits is several times quicker, and they reach from 1677 to 2262.
+    let (seconds, nano) = match i64::try_from(nanos) {
+        Ok(nanos) => (nanos.div_euclid(SECOND as i64), nanos.rem_euclid(SECOND as i64) as i32),
+        Err(_) => (i64::try_from(nanos.div_euclid(SECOND)).map_err(|_| OUTSIDE)?, nanos.rem_euclid(SECOND) as i32),
+    };
+
+    let days = i32::try_from(seconds.div_euclid(DAY_SECONDS)).ok();
+    let day = days.and_then(|days| UnixEpochDay::new(days).ok());
+    let date = day.map(UnixEpochDay::to_date).filter(|date| date.year() > 0).ok_or(OUTSIDE)?;
+
+    let second_of_day = seconds.rem_euclid(DAY_SECONDS) as i32;
     let hour = second_of_day / 3600;
     let minute = second_of_day / 60 % 60;
     let second = second_of_day % 60;
-    let nano = nanos.rem_euclid(SECOND) as i32;
     Ok([date.year().into(), date.month().into(), date.day().into(), hour, minute, second, nano])
 }
 

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Value, Zone};
+use super::{Batch, Value, Zone};
 
 /// Maximum number of columns of an output, and of fields of a nested struct.
 pub(crate) const MAX_FIELDS: usize = 10_000;
@@ -61,16 +61,25 @@ impl Fields {
         if is_likely { Some(likely) } else { self.numbers.get(name).copied() }
     }
 
+    /// Like [`Fields::find`], for a field that was added. It is missing only if there were too many.
+    pub(crate) fn index_of(&self, name: &[u8], likely: usize) -> Result<usize, String> {
+        let too_many = || format!("there are more than {MAX_FIELDS} field names; write such data as a list of pairs");
+        self.find(name, likely).ok_or_else(too_many)
+    }
+
     /// The values of a struct, in the order of these fields. Missing fields are null.
     pub(crate) fn arrange<'r, 'v>(&self, row: &'r Value<'v>) -> Result<Vec<&'r Value<'v>>, String> {
         let mut cells = vec![&Value::Null; self.all.len()];
         for (n, (name, value)) in row.fields().iter().enumerate() {
-            let too_many =
-                || format!("there are more than {MAX_FIELDS} field names; write such data as a list of pairs");
-            let index = self.find(name, n).ok_or_else(too_many)?;
-            cells[index] = value;
+            cells[self.index_of(name, n)?] = value;
         }
         Ok(cells)
+    }
+
+    /// Adds the names of a batch's columns, without their types.
+    pub(crate) fn add_names(&mut self, batch: &Batch) {
+        let nulls = batch.names().into_iter().map(|name| (name.as_bytes().into(), Value::Null));
+        self.add(&Value::Struct(nulls.collect()), !WITH_TYPES);
     }
 
     /// Adds the fields of a struct. Without `has_types`, only their names are kept.

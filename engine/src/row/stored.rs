@@ -87,6 +87,7 @@ impl Batch {
     /// # Errors
     /// See [`Batch::write_arrow`].
     pub fn store(&self, buffer: &mut Vec<u8>, out: &mut Vec<u8>) -> Result<(), String> {
+        self.check_depth()?;
         buffer.clear();
         buffer.push(BATCH);
         self.write_arrow(buffer)?;

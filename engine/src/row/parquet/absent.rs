@@ -131,6 +131,7 @@ impl Batch {
         pub fn pack(self: &Self, &mut dyn FnMut([&[u8]; 2])) -> Result<(), String>;
         pub(crate) fn row(self: &Self, usize) -> Result<Value<'_>, Message>;
         pub(crate) fn describe_types(self: &Self, &[(&str, &str, bool)]) -> Result<Vec<u8>, String>;
+        pub(crate) fn check_depth(self: &Self) -> Result<(), String>;
         pub(crate) fn bytes(self: &Self) -> usize;
         pub(crate) fn reached(self: &Self) -> u64;
         pub(crate) fn reaching(self: Self, u64) -> Self;

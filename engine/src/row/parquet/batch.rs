@@ -1,5 +1,6 @@
 //! A batch of rows stored as Arrow columns, and its serialisation in Arrow's IPC format.
 
+use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, RefUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
@@ -16,7 +17,7 @@ use super::dictionary::trimmed;
 use super::layout::MAX_CELLS;
 use super::metadata::kept;
 use super::read::unread::Origin;
-use super::{Declared, build, values};
+use super::{Declared, build, depth, values};
 use crate::error::Message;
 use crate::row::columns::Columns;
 use crate::row::schema::{Fields, MAX_FIELDS, Type, WITH_TYPES};
@@ -240,6 +241,7 @@ impl Batch {
         }
 
         let schema = Schema::new(arrow_fields);
+        depth::check(schema.fields()).ok()?;
         let batch = assembled(schema.into(), arrays, rows.len()).ok()?;
         Some(Self::new(batch))
     }
@@ -264,15 +266,15 @@ impl Batch {
         }
 
         let schema = Schema::new(arrow_fields);
+        depth::check(schema.fields()).ok()?;
         let batch = assembled(schema.into(), arrays, row_count).ok()?;
         Some(Self::new(batch))
     }
 
     /// The columns with these names. `None` if one is missing.
     pub fn select(&self, names: &[impl AsRef<str>]) -> Option<Self> {
-        let columns = self.names();
-        let index_of = |name: &str| columns.iter().rposition(|column| *column == name);
-        let indices: Vec<_> = names.iter().map(|name| index_of(name.as_ref())).collect::<Option<_>>()?;
+        let positions: BTreeMap<_, _> = self.names().into_iter().zip(0..).collect();
+        let indices: Vec<_> = names.iter().map(|name| positions.get(name.as_ref()).copied()).collect::<Option<_>>()?;
         self.arrow.project(&indices).ok().map(Self::new)
     }
 
@@ -303,6 +305,11 @@ impl Batch {
             (field.name().as_bytes(), example, Declared::of(field, array))
         });
         Columns::of_batch(entries, !self.is_empty()).with_metadata(self.metadata())
+    }
+
+    /// Fails if [`Batch::read_arrow`] could not read it back, because a column has too many levels.
+    pub(crate) fn check_depth(&self) -> Result<(), String> {
+        depth::check(self.fields())
     }
 
     /// Appends the rows as a stream in Arrow's IPC format.

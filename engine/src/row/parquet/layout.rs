@@ -12,7 +12,7 @@ use super::chunk::DictionaryChunk;
 use super::dictionary::{categories, encoded};
 use super::metadata::restored;
 use super::packed::empty_column;
-use super::{Batch, build, values};
+use super::{Batch, build, depth, lists, values};
 use crate::error::Message;
 use crate::row::Value;
 use crate::row::columns::Columns;
@@ -66,7 +66,7 @@ impl Declared {
         Self { field: field.into(), categories: self.categories.clone() }
     }
 
-    /// Merges two declared types; `None` if they differ. The result is ordered only if both are, and their categories
+    /// Merges two declared types; `None` if their values differ in type. The result is ordered only if both are, and their categories
     /// are equal or one list is empty.
     pub(crate) fn agreed(&self, other: &Self) -> Option<Self> {
         let a = &self.field;
@@ -77,9 +77,11 @@ impl Declared {
 
         let has_same_extension = a.extension_type_name() == b.extension_type_name()
             && a.extension_type_metadata() == b.extension_type_metadata();
-        if a.data_type() != b.data_type() || !has_same_extension {
+        if !has_same_extension {
             return None;
         }
+
+        let data_type = lists::common_type(a.data_type(), b.data_type())?;
         let categories = match self.categories.as_ref().zip(other.categories.as_ref()) {
             Some((ours, theirs)) if ours.is_empty() => Some(theirs.clone()),
             Some((ours, theirs)) if theirs.is_empty() || ours == theirs => Some(ours.clone()),
@@ -90,6 +92,9 @@ impl Declared {
         let is_plain_dictionary =
             matches!(a.data_type(), DataType::Dictionary(..)) && a.extension_type_name().is_none();
         let mut field = a.clone();
+        if data_type != *a.data_type() {
+            field = Field::clone(a).with_data_type(data_type).into();
+        }
         if is_plain_dictionary && a.metadata() != b.metadata() {
             field = Field::clone(a).with_metadata(Metadata::new()).into();
         }
@@ -142,16 +147,16 @@ fn with_usual_names(field: &FieldRef) -> FieldRef {
     Field::clone(field).with_data_type(data_type).into()
 }
 
-/// Converts an array to the type `target`, which may differ from its own only in field names or dictionary encoding.
+/// Converts an array to the type `target`, which may differ from its own only in field names, dictionary encoding, or
+/// as a [common type](lists::common_type) does.
 pub(super) fn conformed(array: &ArrayRef, target: &DataType) -> Result<ArrayRef, ArrowError> {
     let inner = |field: &FieldRef, array| conformed(array, field.data_type());
     let nulls = array.nulls().cloned();
     Ok(match target {
         _ if array.data_type() == target => array.clone(),
         DataType::List(item) => {
-            let list = array.as_list::<i32>();
-            let values = inner(item, list.values())?;
-            Arc::new(ListArray::try_new(item.clone(), list.offsets().clone(), values, nulls)?)
+            let (offsets, items) = lists::plain_parts(array)?;
+            Arc::new(ListArray::try_new(item.clone(), offsets, inner(item, items)?, nulls)?)
         }
         DataType::LargeList(item) => {
             let list = array.as_list::<i64>();
@@ -233,6 +238,7 @@ impl Layout {
             }
         }
 
+        depth::check(&arrow_fields)?;
         let schema = restored(arrow_fields, columns.metadata().collect());
         let cells_per_row = schema.flattened_fields().len().max(1);
         let max_rows = (MAX_CELLS / cells_per_row).max(1);
@@ -280,8 +286,9 @@ impl Layout {
             let too_many =
                 || at_first_row(format!("column {name} cannot be added: there are more than {MAX_FIELDS} columns"));
             let n = self.fields.find(name.as_bytes(), position).ok_or_else(too_many)?;
-            if with_usual_names(field).data_type() == wanted[n].data_type() {
-                let converted = conformed(array, wanted[n].data_type()).map_err(arrow_error)?;
+            let wanted_type = wanted[n].data_type();
+            if lists::common_type(wanted_type, with_usual_names(field).data_type()).as_ref() == Some(wanted_type) {
+                let converted = conformed(array, wanted_type).map_err(arrow_error)?;
                 arrays[n] = Some(converted);
                 continue;
             }

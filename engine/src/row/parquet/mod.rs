@@ -9,7 +9,8 @@
 //! partition values. `evolve` adds columns to a table. `float_order` keeps files
 //! with floats readable for older tools. `geo` knows the metadata of GeoParquet, and `outline` finds the columns of rows.
 //! `typed` builds columns whose types are given. `annotations` keeps the logical types that Arrow lacks, `extensions`
-//! gives tensors their shape, and `class_labels` keeps the class names of Hugging Face with their column.
+//! gives tensors their shape, and `class_labels` keeps the class names of Hugging Face with their column. `lists`
+//! unites the kinds of lists, and `depth` bounds their nesting.
 
 mod annotations;
 mod batch;
@@ -17,6 +18,7 @@ mod build;
 mod categories;
 mod chunk;
 mod class_labels;
+mod depth;
 mod dictionary;
 mod edit;
 mod evolve;
@@ -26,6 +28,7 @@ pub(crate) mod geo;
 mod groups;
 mod layout;
 mod leaves;
+mod lists;
 mod metadata;
 mod outline;
 mod packed;

@@ -3,7 +3,7 @@
 //!
 //! `bytes` fetches the pages, and `types` corrects the types of columns. `prune` skips the row groups and rows that a
 //! filter excludes. `unread` handles columns that are not decoded, and `bands` handles files with very many columns.
-//! `footer` answers the questions of a table, and `int96` checks old timestamps.
+//! `footer` answers the questions of a table, and `int96` checks old timestamps. `uneven` cuts batches by their bytes.
 
 mod bands;
 mod bytes;
@@ -11,6 +11,7 @@ mod footer;
 mod int96;
 mod prune;
 mod types;
+mod uneven;
 pub(super) mod unread;
 
 use std::io;
@@ -51,6 +52,8 @@ const UNSIZED_ROWS: u64 = 1024;
 /// the headers of all earlier pages.
 const SLICE_BYTES: u64 = 1 << 20;
 const MAX_SLICES: u64 = 32;
+/// A slice has at least this many bytes per column, because its task pays for a reader and a writer of each column.
+const SLICED_COLUMN_BYTES: u64 = 16 << 10;
 /// If the inputs have at least this many row groups in total, no group is sliced. Slicing is costly for files in a
 /// bucket, because the task of each slice fetches the whole group.
 const ENOUGH_GROUPS: usize = 8;
@@ -297,7 +300,8 @@ impl Reader {
             let chunks = self.metadata.metadata().row_group(group.number).columns();
             let end = chunks.iter().map(|chunk| range_of(chunk).end).max().unwrap_or(0);
             let bytes = end.min(self.len).saturating_sub(group.offset);
-            let slices = (bytes / SLICE_BYTES).clamp(1, MAX_SLICES);
+            let slice_bytes = SLICE_BYTES.max(SLICED_COLUMN_BYTES * chunks.len() as u64);
+            let slices = (bytes / slice_bytes).clamp(1, MAX_SLICES);
 
             for n in 0..slices {
                 let offset = group.offset + bytes / slices * n;
@@ -382,12 +386,15 @@ impl Reader {
         })
     }
 
+    /// The rows of the whole row group to which a slice belongs.
+    fn total_rows(&self, group: &Group) -> u64 {
+        u64::try_from(self.metadata.metadata().row_group(group.number).num_rows()).unwrap_or(0)
+    }
+
     /// Decodes a group into batches that contain only the decoded columns.
     fn decode(&self, file: &Windows, group: &Group) -> Result<bands::Batches, ParquetError> {
         let chunks = self.decoded_chunks(group);
-        let schema = self.metadata.parquet_schema();
-        let whole_group = self.metadata.metadata().row_group(group.number);
-        let total_rows = u64::try_from(whole_group.num_rows()).unwrap_or(0);
+        let total_rows = self.total_rows(group);
         let rows = batch_rows(&chunks, total_rows, self.scan.batch_rows);
         let is_first_slice = group.skipped == 0;
         if is_first_slice {
@@ -395,6 +402,30 @@ impl Reader {
             int96::refuse_nanoseconds(file, footer, &chunks, total_rows as usize)?;
         }
 
+        let safe_rows = uneven::safe_rows(file, &self.expanding_chunks(group), total_rows as usize)?;
+        if safe_rows < rows {
+            return Ok(uneven::joined(self.decode_batches(file, group, safe_rows)?, rows));
+        }
+        self.decode_batches(file, group, rows)
+    }
+
+    /// The decoded chunks of a group, without those of columns that stay dictionaries.
+    fn expanding_chunks(&self, group: &Group) -> Vec<&ColumnChunkMetaData> {
+        let fields = self.metadata.schema().fields();
+        let schema = self.metadata.parquet_schema();
+        let is_expanded = |leaf: usize| {
+            let field = &fields[schema.get_column_root_idx(leaf)];
+            self.mask.leaf_included(leaf) && !matches!(field.data_type(), DataType::Dictionary(..))
+        };
+        let chunks = self.metadata.metadata().row_group(group.number).columns().iter().enumerate();
+        chunks.filter(|(leaf, _)| is_expanded(*leaf)).map(|(_, chunk)| chunk).collect()
+    }
+
+    /// Like [`Reader::decode`], with `rows` rows in each batch.
+    fn decode_batches(&self, file: &Windows, group: &Group, rows: usize) -> Result<bands::Batches, ParquetError> {
+        let chunks = self.decoded_chunks(group);
+        let schema = self.metadata.parquet_schema();
+        let total_rows = self.total_rows(group);
         let reader = |mask| {
             let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file.clone(), self.metadata.clone());
             let mut builder = builder.with_row_groups(vec![group.number]).with_projection(mask).with_batch_size(rows);
