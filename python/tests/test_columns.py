@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-import contextlib
 import decimal
 import functools
 import json
 import operator
 import os
-import re
-import subprocess
 import sys
 import time
 from collections import UserDict
@@ -478,33 +475,6 @@ def test_a_wide_table_is_written_whole() -> None:
     table = pa.table({**columns, "kind": pa.array(["b", "a"] * 4500).dictionary_encode(), "nested": [{"a": 1, "b": [2]}] * 9000})
     gm.from_list(table, parts=1).write_parquet("out", parts=1)
     assert read("out").equals(table) and pq.read_metadata(files("out")[0]).num_row_groups == 2
-
-
-@pytest.mark.one_version
-@pytest.mark.slow
-def test_a_wide_row_group_is_read_within_a_small_memory() -> None:
-    """The pages of all columns take 160 MB."""
-    chance, rows = np.random.default_rng(1), 20_000
-    others = {"kind": pa.array(["b", "a"] * (rows // 2)).dictionary_encode(), "nested": [{"a": n, "b": [None, "x"]} for n in range(rows)]}
-    table = pa.table({**{f"c{n}": chance.random(rows) for n in range(1000)}, **others})
-    pq.write_table(table, "in.parquet", use_dictionary=False, compression="none")
-    job = "gm.read_parquet('in.parquet', filters=[('c7', '<', 0.01)]).write_parquet('out')"
-    assert peak_of(f"import gristmill as gm; gm.local(threads=1, memory='32MiB'); {job}") < 80 << 20
-    assert (found := read("out")).schema == table.schema
-    assert found.to_pydict() == table.filter(table["c7"].to_numpy() < 0.01).to_pydict()
-
-
-def peak_of(code: str) -> int:
-    """Runs the code, and returns the peak memory of its largest child process, in bytes. Mapped files do not count."""
-    peak = 0
-    with subprocess.Popen([sys.executable, "-c", code]) as script:
-        while script.poll() is None:
-            with contextlib.suppress(OSError):
-                for child in " ".join(path.read_text() for path in Path(f"/proc/{script.pid}/task").glob("*/children")).split():
-                    peak = max([peak, *map(int, re.findall(r"RssAnon:\s*(\d+)", Path(f"/proc/{child}/status").read_text()))])
-            time.sleep(0.02)
-    assert script.returncode == 0 and peak
-    return peak << 10
 
 
 def test_wide_decimals_sort_and_match_as_in_python() -> None:

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use super::expansion::Expansion;
-use super::load::stream::Cutter;
+use super::load::stream::{Cutter, LONGEST_RECORD};
 use super::load::{Content, Loaded, Visit};
 use crate::codec::charset::{Encoding, Recoded, has_wide_characters};
 use crate::codec::window::Windows;
@@ -35,6 +35,8 @@ pub(crate) struct ReadOptions {
     pub(crate) format: Format,
     /// Nominal size of a chunk in bytes, at least 1.
     pub(crate) chunk: usize,
+    /// Longest record of a stream, in bytes.
+    pub(crate) longest_record: usize,
     pub(crate) isa: Isa,
     /// Encoding of text without a byte order mark. If unset, UTF-8.
     encoding: Option<Encoding>,
@@ -85,6 +87,7 @@ impl ReadOptions {
         Self {
             format,
             chunk: options.chunk.max(1),
+            longest_record: LONGEST_RECORD,
             isa: options.isa,
             encoding: options.encoding,
             binary: format.is_binary(),

@@ -1,9 +1,12 @@
-//! Reads this process's memory limit and peak memory use from the files of `/proc` and of the control groups.
+//! Reads this process's memory limit and peak memory use from the files of `/proc` and of the control groups, and
+//! from `ulimit`.
 
 #![expect(clippy::disallowed_methods, reason = "the kernel reports memory in files")]
 
 use std::fs;
 use std::path::{Path, PathBuf};
+
+use rustix::process::{Resource, getrlimit};
 
 /// Minimum memory that a job can be given, in bytes.
 pub const MIN_MEMORY: u64 = 16 << 20;
@@ -12,7 +15,11 @@ const FALLBACK_MEMORY: u64 = 2 << 30;
 
 /// The memory that this process may use, in bytes.
 pub fn total_bytes() -> u64 {
-    limit(Path::new("/")).unwrap_or(FALLBACK_MEMORY)
+    let physical = limit(Path::new("/")).unwrap_or(FALLBACK_MEMORY);
+
+    // These limits also count memory that is reserved and never used, such as the spare capacity of a buffer.
+    let reservable = [Resource::Data, Resource::As].into_iter().filter_map(|resource| getrlimit(resource).current);
+    reservable.map(|bytes| bytes / 2).fold(physical, u64::min)
 }
 
 /// Half of the memory that this process may use.

@@ -9,7 +9,7 @@ use super::code::UserCodeRun;
 use super::division::{self, Division, Layout, Listed};
 use super::splits::{Local, Splits, TaskSplits};
 use super::text::{AfterSort, Shape, ShuffleApp};
-use super::{Runner, Stage, ties};
+use super::{Runner, Stage, packed, ties};
 use crate::app::Format;
 use crate::codec::Compression;
 use crate::codec::charset::Encoding;
@@ -202,6 +202,9 @@ impl RunnerJob {
         reading.skips_bad_records = reading.skips_bad_records && self.skips_damage;
         reading.decoded = self.decoded.clone();
         reading.defaults = self.defaults.clone();
+        if matches!(self.shape, Shape::Packed) {
+            reading.longest_record = packed::MAX_INPUT_RECORD;
+        }
 
         // Damage in a row group is detected only by decoding it, so a job that skips damage cannot just count rows.
         if reading.skips_bad_records {

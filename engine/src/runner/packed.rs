@@ -10,6 +10,8 @@ use crate::scratch::Spool;
 
 /// Size of the two lengths before a record, in bytes.
 pub const HEAD: usize = 8;
+/// Longest record of a mapper's input, in bytes.
+pub const MAX_INPUT_RECORD: usize = 256 << 20;
 
 /// How to display the keys of packed records and count their values, for the report of the heaviest keys.
 #[derive(Clone, Copy, Debug)]

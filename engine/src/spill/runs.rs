@@ -5,7 +5,7 @@
 //! Segments that a reduce task fetched from map tasks are added as runs too, and so are its sorted batches in memory.
 
 use std::io::BufWriter;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use super::batch::{self, Batch};
@@ -20,7 +20,7 @@ use crate::sync::lock;
 
 /// Maximum number of runs that one merge reads. More runs take several passes.
 const FAN_IN: usize = 1024;
-/// Minimum number of runs that one merge may read, even if memory is short.
+/// Minimum number of runs of small records that one merge may read, even if memory is short.
 const MIN_FAN_IN: usize = 8;
 /// Bytes that a merge holds for each run: two blocks.
 const OPEN_RUN: usize = 128 << 10;
@@ -86,6 +86,8 @@ pub(crate) struct Runs {
     list: Mutex<Vec<Run>>,
     written: AtomicU64,
     count: AtomicU64,
+    /// Bytes of the longest record that was spilled.
+    longest_record: AtomicUsize,
 }
 
 /// A run being written, partition after partition.
@@ -98,13 +100,21 @@ pub(crate) struct RunWriter<'r> {
     partition: u32,
     offset: u64,
     segments: Vec<(u64, u64)>,
+    longest_record: usize,
 }
 
 pub(crate) type Merged = Merge<RunReader>;
 
 impl Runs {
     pub(crate) fn new(scratch: Arc<dyn Scratch>, partitions: u32) -> Self {
-        Self { scratch, partitions, list: Mutex::default(), written: AtomicU64::new(0), count: AtomicU64::new(0) }
+        Self {
+            scratch,
+            partitions,
+            list: Mutex::default(),
+            written: AtomicU64::new(0),
+            count: AtomicU64::new(0),
+            longest_record: AtomicUsize::new(0),
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -121,7 +131,16 @@ impl Runs {
         let (unit, spill_number) = order;
         let name = format!("run {unit}.{spill_number} in {}", self.scratch.place("").display()).into();
         let segment = Some(segment::Writer::local(file));
-        Ok(RunWriter { runs: self, order, name, segment, partition: 0, offset: 0, segments: Vec::new() })
+        Ok(RunWriter {
+            runs: self,
+            order,
+            name,
+            segment,
+            partition: 0,
+            offset: 0,
+            segments: Vec::new(),
+            longest_record: 0,
+        })
     }
 
     /// Adds a segment of `len` bytes as a run. For jobs with a single partition.
@@ -138,7 +157,10 @@ impl Runs {
     /// Merges neighbouring runs until so few are left that the final merge needs at most `memory` bytes. Fails if the
     /// job is stopped.
     pub(crate) fn reduce_to_fan_in(&self, memory: usize, stopped: &dyn Fn() -> bool) -> Result<(), Error> {
-        let fan_in = (memory / OPEN_RUN).max(MIN_FAN_IN).min(knob!(FAN_IN, 2, 4));
+        // A block holds at least one record, however long that is.
+        let run_bytes = OPEN_RUN.max(2 * self.longest_record.load(Ordering::Relaxed));
+        let fitting_runs = memory.max(MIN_FAN_IN * OPEN_RUN) / run_bytes;
+        let fan_in = fitting_runs.max(2).min(knob!(FAN_IN, 2, 4));
         loop {
             let mut runs = std::mem::take(&mut *lock(&self.list));
             compact::sort_by(&mut runs, |a, b| a.order.cmp(&b.order));
@@ -204,6 +226,7 @@ impl RunWriter<'_> {
         while self.partition < partition {
             self.next_segment()?;
         }
+        self.longest_record = self.longest_record.max(key.len() + value.len());
         match &mut self.segment {
             // Call `write_error` only after a failure: it allocates a path, which is too slow to do for every record.
             Some(segment) => segment.push(key, value).map_err(|e| self.runs.write_error()(e)),
@@ -236,6 +259,7 @@ impl RunWriter<'_> {
         let file = file.into_inner().map_err(|e| self.runs.write_error()(e.into_error()))?;
         self.runs.written.fetch_add(self.offset, Ordering::Relaxed);
         self.runs.count.fetch_add(1, Ordering::Relaxed);
+        self.runs.longest_record.fetch_max(self.longest_record, Ordering::Relaxed);
         let run = Run { order: self.order, pairs: Pairs::Segments(Arc::new(file), self.name, self.segments) };
         lock(&self.runs.list).push(run);
         Ok(())

@@ -17,8 +17,6 @@ const BATCH: usize = 1 << 20;
 const COMBINED: usize = 8 << 20;
 /// Bytes of pairs that are reduced at a time.
 const REDUCED: usize = 1 << 20;
-/// Longest record in bytes.
-const MAX_RECORD: usize = 256 << 20;
 
 /// The result of an app's function: bytes, or an error message.
 type Returned = Result<Vec<u8>, String>;
@@ -302,8 +300,8 @@ impl Session for Task<'_> {
             self.map(&batch, out)?;
             batch.clear();
             self.batch = batch;
-        } else if self.batch.len() > MAX_RECORD {
-            return Err(failed(format!("a record of its input exceeds {} MiB", MAX_RECORD >> 20)));
+        } else if self.batch.len() > packed::MAX_INPUT_RECORD {
+            return Err(failed(format!("a record of its input exceeds {} MiB", packed::MAX_INPUT_RECORD >> 20)));
         }
         Ok(n)
     }

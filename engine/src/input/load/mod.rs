@@ -567,7 +567,7 @@ impl Sources {
         loop {
             let is_long = margin > max_record || is_one_long_record;
             if is_long && *source != Source::File {
-                return Err(self.read_error(input_id, range.start, stream::too_long()));
+                return Err(self.read_error(input_id, range.start, stream::too_long(stream::LONGEST_RECORD)));
             }
 
             let from = range.start.saturating_sub(margin);

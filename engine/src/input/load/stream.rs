@@ -12,9 +12,10 @@ use crate::format::chunk::Format;
 use crate::format::elements::{Document, Fault};
 use crate::input::Source;
 use crate::input::decode::{Chunks, ReadOptions, Stream};
+use crate::sizes::Size;
 
 /// Longest record of a stream or of a remote input, in bytes. Bounds memory.
-pub(super) const LONGEST_RECORD: usize = 1 << 30;
+pub(crate) const LONGEST_RECORD: usize = 1 << 30;
 /// Maximum number of buffers that the reading thread may be ahead of the mapping thread.
 const READ_AHEAD: usize = 3;
 /// Bytes by which a buffer grows at a time, so that a short stream does not allocate a whole chunk.
@@ -125,9 +126,10 @@ impl Sources {
     }
 }
 
-/// The error for a record of more than [`LONGEST_RECORD`] bytes.
-pub(super) fn too_long() -> std::io::Error {
-    std::io::Error::other(Message::advised("a record exceeds 1 GiB", Advice::CheckFormat))
+/// The error for a record of more than `longest` bytes.
+pub(super) fn too_long(longest: usize) -> std::io::Error {
+    let problem = format!("a record exceeds {}", Size(longest as u64));
+    std::io::Error::other(Message::advised(problem, Advice::CheckFormat))
 }
 
 /// Cuts a stream into chunks.
@@ -135,6 +137,7 @@ pub(crate) struct Cutter {
     format: Format,
     /// Target size of a chunk, in bytes.
     chunk: usize,
+    longest_record: usize,
     /// Bytes of all chunks so far.
     offset: u64,
     /// Bytes that were read after the last chunk; `None` once the stream has ended.
@@ -146,7 +149,8 @@ pub(crate) struct Cutter {
 impl Cutter {
     pub(crate) fn new(reading: &ReadOptions) -> Self {
         let chunk = reading.chunk.max(MIN_CHUNK);
-        Self { format: reading.format, chunk, offset: 0, rest: Some(Vec::new()), document: Document::default() }
+        let ReadOptions { format, longest_record, .. } = *reading;
+        Self { format, chunk, longest_record, offset: 0, rest: Some(Vec::new()), document: Document::default() }
     }
 
     /// Reads the next chunk, which consists of whole records, into the start of `buffer`. Returns their length in
@@ -161,7 +165,8 @@ impl Cutter {
 
         loop {
             let previous_len = len;
-            let growth = self.chunk.max(previous_len);
+            let room = self.longest_record.saturating_sub(previous_len);
+            let growth = self.chunk.max(previous_len.min(room));
             let target_len = previous_len.saturating_add(growth);
             match fill(stream, buffer, &mut len, target_len) {
                 Ok(()) if len == previous_len => break,
@@ -172,7 +177,7 @@ impl Cutter {
             }
 
             let bytes = &buffer[..len];
-            if self.offset == 0 && len <= LONGEST_RECORD {
+            if self.offset == 0 && len <= self.longest_record {
                 if !self.format.is_known(bytes) {
                     continue;
                 }
@@ -184,7 +189,7 @@ impl Cutter {
                 _ => format.complete_len(bytes),
             };
             match complete_len {
-                0 if len > LONGEST_RECORD => return Err(failed(self.offset, too_long())),
+                0 if len > self.longest_record => return Err(failed(self.offset, too_long(self.longest_record))),
                 // A quote is never closed. Return the buffer as the last chunk, so that the check for bad quotes
                 // reports the error.
                 0 if format.is_broken(bytes) => break,

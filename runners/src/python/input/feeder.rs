@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 
 use gristmill_engine::app::Format;
 use gristmill_engine::error::Message;
+use gristmill_engine::runner::packed::MAX_INPUT_RECORD;
 use gristmill_engine::runner::{Attempt, BATCHES, BadRecord, Stage};
 use gristmill_engine::totals::Results;
 use serde_json::json;
@@ -24,8 +25,6 @@ use crate::python::frame::{self, BATCH, Down};
 use crate::python::output::outlet::Outlet;
 use crate::python::plan::Takes;
 
-/// Longest record in bytes.
-const MAX_RECORD: usize = 256 << 20;
 /// Error for a record that is too long.
 const TOO_LONG: &str = "a record of its input exceeds 256 MiB; open_files of a Dataset reads files of any size";
 
@@ -201,7 +200,7 @@ impl Feeder {
         }
 
         self.batch.drain(..start);
-        if self.batch.len() > MAX_RECORD { Err(TOO_LONG.into()) } else { Ok(bytes.len()) }
+        if self.batch.len() > MAX_INPUT_RECORD { Err(TOO_LONG.into()) } else { Ok(bytes.len()) }
     }
 
     /// Length of the batch that starts at `start`, if it is complete. A batch ends with the record that brings it to
