@@ -72,6 +72,7 @@ from gristmill._operators import (
     sums,
 )
 from gristmill._operators.base import Operator
+from gristmill._operators.restoring import WithoutArrays
 from gristmill._plan import explain, nodes
 from gristmill._plan.captures import FunctionCapture
 from gristmill._plan.graph import PAIRED, UNKEYED, Files
@@ -701,7 +702,8 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         """A row with the statistics of each column. It is an action, and reads all rows at once.
 
         `count` is the number of cells that are not `None`. A column that has no numbers has no
-        `mean` and no `std`.
+        `mean` and no `std`. If the columns have different types, as text and numbers do, `min` and
+        `max` are text.
 
         Examples:
             >>> sales = gm.from_list([{"sold": 9}, {"sold": None}, {"sold": 3}, {"sold": 6}])
@@ -716,14 +718,21 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         if not schema.is_closed:
             # A cache remembers which columns come from CSV, and their categories.
             node = Node(nodes.Require([]), (node,), is_cached=True)
-            self._run(self._action(), combine.Count(), UNKEYED, node=node)
-            schema = self._action().schema_of(node)
+            schema = self._schema_of_cache(node)
+        if not schema.is_closed:
+            node = Node(nodes.Transform((WithoutArrays(),)), (node,), is_cached=True)
+            schema = self._schema_of_cache(node)
 
         names = list(schema.columns)
         totals = self._totals(statistics_of(names), node)
         with LOCK:
             rows = of_values(described(names, totals), parts=1)
         return Dataset(Node(nodes.ReadStored(rows)))
+
+    def _schema_of_cache(self, node: Node) -> nodes.Schema:
+        """Fills a node's cache, and finds the columns of its records."""
+        self._run(self._action(), combine.Count(), UNKEYED, node=node)
+        return self._action().schema_of(node)
 
     @without_our_frames
     def group_by_key(self: Dataset[tuple[K, V]]) -> Dataset[tuple[K, list[V]]]:

@@ -10,7 +10,7 @@ from gristmill._client import argument_types, attached, checkpoints, places, sto
 from gristmill._client.paths import Path, Paths, listed, located
 from gristmill._client.session import LOCK, shared
 from gristmill._client.user_tracebacks import without_our_frames
-from gristmill._codec import libraries
+from gristmill._codec import arrow, frames, libraries
 from gristmill._codec.tables import distinct_names, is_table, materialised, records_of
 from gristmill._connectors import fragments
 from gristmill._connectors.files import OpenFiles
@@ -20,6 +20,7 @@ from gristmill._dataset.given_records import records_meant
 from gristmill._dataset.reading import Filters, Types, filters_of, type_settings
 from gristmill._dataset.result import Detached, Result, written
 from gristmill._operators import each
+from gristmill._operators.restoring import FrameRows
 from gristmill._plan.graph import VALUES
 from gristmill._plan.nodes import OPEN, Node, ReadDataset, ReadStored
 from gristmill._plan.schema import schema_of_table
@@ -358,11 +359,9 @@ def stored_records(records: Iterable[Any], parts: int) -> ReadStored:
     records = records_meant(records)
     if is_table(records):
         records = materialised(records)
-        batches = libraries.batches_of(records, keeps_rows=True)
-        if batches:
-            first = next(batches)
-            source = stored.of_batches(itertools.chain([first], batches), parts)
-            return ReadStored(source, is_table=True, schema=schema_of_table(first.schema))
+        table = stored_table(records, parts)
+        if table:
+            return table
 
     rows = records_of(records)
     if hasattr(rows, "__len__"):
@@ -370,6 +369,20 @@ def stored_records(records: Iterable[Any], parts: int) -> ReadStored:
 
     values = argument_types.iterator("records", "a list, another iterable or a table", rows)
     return ReadStored(stored.of_iterator(values, parts))
+
+
+def stored_table(table: Any, parts: int) -> ReadStored | None:
+    """Stores a table as columns. Returns None if Arrow cannot hold its cells."""
+    is_pandas = hasattr(type(table), "iloc")
+    frame = frames.columns_of(table) if is_pandas and arrow.is_installed() else None
+    batches = iter([frame.batch]) if frame else libraries.batches_of(table, keeps_rows=True)
+    if not batches:
+        return None
+
+    first = next(batches)
+    source = stored.of_batches(itertools.chain([first], batches), parts)
+    to_rows = FrameRows(frame.converted) if frame else None
+    return ReadStored(source, is_table=True, schema=schema_of_table(first.schema), to_rows=to_rows)
 
 
 def stored_range(numbers: range, parts: int) -> ReadStored:

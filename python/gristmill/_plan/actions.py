@@ -34,6 +34,7 @@ from gristmill._operators.base import Operator
 from gristmill._plan import physical, stateful
 from gristmill._plan.captions import Caption, caption_of
 from gristmill._plan.captures import FunctionCapture, References
+from gristmill._plan.cells import shows_cells
 from gristmill._plan.graph import STORED, VALUES, Files, Flow, Step, stored_in
 from gristmill._plan.jobs import jobs_before, read_to_the_end, sampled_from, stored_for_columns
 from gristmill._plan.late_values import settle_variables
@@ -184,7 +185,7 @@ class Action:
     ) -> Stored:
         resolver = self.resolver()
         may_stop = take is not None or self.streams
-        lowering = Lowering(resolver, read_to_the_end(last, may_stop))
+        lowering = Lowering(resolver, read_to_the_end(last, may_stop), shows_cells(last, sink))
         # Check all names of columns before the first job calls a function.
         lowering.flow_of(last, stored={})
 

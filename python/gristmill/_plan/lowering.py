@@ -55,8 +55,14 @@ PLAIN_OPERATORS: dict[str, type[each.Calling]] = {
 
 
 class Lowering:
-    def __init__(self, resolver: Resolver, read_to_the_end: Container[Node]) -> None:
-        """Only for the nodes in `read_to_the_end` may a whole source be read for its columns."""
+    def __init__(
+        self, resolver: Resolver, read_to_the_end: Container[Node], shows_cells: bool = True
+    ) -> None:
+        """Only for the nodes in `read_to_the_end` may a whole source be read for its columns.
+
+        Without `shows_cells`, neither a function nor the caller gets a cell as a value of Python.
+        """
+        self.shows_cells = shows_cells
         self.resolver = resolver
         self.inspector = Inspector(resolver)
         self.read_to_the_end = read_to_the_end
@@ -105,6 +111,8 @@ class Lowering:
         return Flow(files, (each.Read(is_parquet, is_json),), is_table=is_parquet)
 
     def read_stored(self, read: nodes.ReadStored, _: Node) -> Flow:
+        if read.to_rows and self.shows_cells:
+            return Flow(read.stored, (*read.operators, read.to_rows))
         return Flow(read.stored, read.operators, is_table=read.is_table)
 
     def read_dataset(self, read: nodes.ReadDataset, _: Node) -> Flow:

@@ -68,6 +68,8 @@ class ReadStored(Operation):
     schema: Schema = OPEN
     # Whether the records were computed from files.
     hides_files: bool = False
+    # For a data frame: turns its columns into its own rows, if Python will see their cells.
+    to_rows: Operator | None = None
 
 
 @dataclass(frozen=True, eq=False)

@@ -29,6 +29,7 @@ from gristmill._operators import (
     ordering,
     readings,
     reshaping,
+    restoring,
     saved_tables,
     skipped,
     sums,
@@ -142,6 +143,8 @@ OPERATORS = (
     surveys.FittingReadings,
     surveys.KeyKinds,
     surveys.Dictionaries,
+    restoring.FrameRows,
+    restoring.WithoutArrays,
 )
 # Functions that are passed to operators as arguments.
 ARGUMENTS = (

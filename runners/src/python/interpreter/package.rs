@@ -67,8 +67,8 @@ const EMBEDDED: Programs = package!(
         "cluster" "display" "doubts" "error_classes" "errors" "hints" "images" "paths" "places" "profile" "progress"
         "record_table" "sequence" "session" "spellings" "stored" "stream" "tables" "user_tracebacks" "value_types";
     "_codec/": "__init__" "array_columns" "arrow" "batches" "blocks" "cast_columns" "casts" "cells" "classes" "columns"
-        "conversions" "declared_columns" "declared_results" "detached" "flat_results" "held_values" "inference"
-        "key_kinds" "keys" "large_group" "libraries" "moments" "nearest" "nested" "readings" "results" "rules" "schemas"
+        "conversions" "declared_columns" "declared_results" "detached" "flat_results" "frames" "held_values"
+        "inference" "key_kinds" "keys" "large_group" "libraries" "moments" "nearest" "nested" "readings" "results" "rules" "schemas"
         "series" "tables" "tags" "tensors" "types" "values" "zones";
     "_connectors/": "__init__" "files" "fragments" "sink";
     "_dataset/": "__init__" "across_rows" "actions" "annotations" "arguments" "base" "cast_types" "check" "dataset"
@@ -79,10 +79,10 @@ const EMBEDDED: Programs = package!(
     "_job_file/": "__init__" "check" "counter_names" "fingerprints" "job" "operators" "shadowed_builtins" "state"
         "steps";
     "_operators/": "__init__" "addition" "base" "batches" "chains" "choosing" "columns" "combine" "declared" "each"
-        "ends" "flows" "groups" "handover" "joins" "limits" "numbering" "ordering" "readings" "reshaping" "saved_tables"
+        "ends" "flows" "groups" "handover" "joins" "limits" "numbering" "ordering" "readings" "reshaping" "restoring" "saved_tables"
         "skipped" "sums" "surveys" "totals" "turns" "views";
-    "_plan/": "__init__" "actions" "captions" "captures" "category_filters" "claims" "class_arguments" "explain" "graph"
-        "homes" "identities" "inference" "inspection" "jobs" "joining" "late_values" "limited" "lowering"
+    "_plan/": "__init__" "actions" "captions" "captures" "category_filters" "cells" "claims" "class_arguments" "explain"
+        "graph" "homes" "identities" "inference" "inspection" "jobs" "joining" "late_values" "limited" "lowering"
         "matching" "narrow_groups" "needs" "nodes" "orders" "origins" "physical" "planner" "probing" "reshaped"
         "reshaping" "saving" "schema" "script_classes" "sent_values" "shipping" "stateful" "totals" "unsendable";
     "_script/": "__init__" "assignments" "bytecode" "context" "digests" "effects" "expressions" "failures" "generators"
