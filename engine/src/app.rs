@@ -138,12 +138,6 @@ pub trait App: Send + Sync + 'static {
         None
     }
 
-    /// Whether the output has, by default, as many parts as a later job needs to give each part a task of its own.
-    #[doc(hidden)]
-    fn has_small_parts(&self) -> bool {
-        false
-    }
-
     /// Names and contents of additional output files. Names begin with `_`, so that readers of the parts skip them.
     /// `inputs` holds the names of the inputs, indexed by [`InputId`].
     fn extra_files(&self, inputs: &[String]) -> Vec<(String, Vec<u8>)> {

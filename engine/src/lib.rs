@@ -31,6 +31,7 @@ pub mod input;
 pub mod job;
 pub mod mem;
 mod options;
+pub mod order;
 pub mod output;
 mod pipeline;
 mod reduce;

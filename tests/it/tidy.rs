@@ -48,7 +48,7 @@ fn files_begin_with_a_description() {
 
 /// The modules of the engine. Each may use only those before it.
 const LAYERS: &str = "sync sizes shrink exec mem value file_system scratch error codec format row stats output app totals reduce graph options report \
-    input sort combine spill pipeline task job steps convert runner chain dataset registry apps bench fuzz lib";
+    input sort combine spill pipeline task job steps convert runner order chain dataset registry apps bench fuzz lib";
 
 #[test]
 fn imports_of_the_engine_point_one_way() {
@@ -86,8 +86,8 @@ const PYTHON_MODULES: [(&str, &str); 10] = [
     ("", "frame codec plan steps output input saved install interpreter calls task runner"),
     ("codec", "marshal tags key iso exported number cells inference parser pickle values pairs"),
     ("plan", "join sort route native"),
-    ("output", "rows views fold file_ends packer gathered census pruner outlet"),
-    ("input", "columns rows views router text probe csv json small_groups dataset groups join description feeder"),
+    ("output", "rows views fold file_ends packer census pruner outlet"),
+    ("input", "columns rows views router text probe csv json dataset groups join description feeder"),
     ("install", "warm wheels withheld environment bytecode installation pack compiled"),
     ("interpreter", "package attached opened reports flags pool kept file"),
     ("saved", "log shelf pack tidy import search ledger library loans tests"),

@@ -143,6 +143,51 @@ pub fn count(bytes: &[u8]) -> u64 {
     memchr::memchr_iter(END, bytes).count() as u64
 }
 
+/// Returns the number of rows in a record, given its first eight bytes.
+pub type RowsOf = fn(&[u8]) -> u64;
+
+/// Counts the rows of records that arrive in blocks.
+pub(crate) struct RowCounter {
+    rows_of: RowsOf,
+    /// The first bytes of the current record, still escaped.
+    head: Vec<u8>,
+}
+
+impl RowCounter {
+    /// Enough for eight bytes with escapes.
+    const HEAD: usize = 16;
+
+    pub(crate) fn new(rows_of: RowsOf) -> Self {
+        Self { rows_of, head: Vec::new() }
+    }
+
+    /// The number of rows in the records that end in this block.
+    pub(crate) fn push(&mut self, block: &[u8]) -> u64 {
+        let mut rows = 0;
+        let mut start = 0;
+        for end in memchr::memchr_iter(END, block) {
+            self.extend(&block[start..end]);
+            start = end + 1;
+
+            self.head.pop_if(|last| *last == ESCAPE);
+            self.head.push(END);
+            read(&self.head, |head| {
+                rows += (self.rows_of)(head);
+                Some(())
+            });
+            self.head.clear();
+        }
+
+        self.extend(&block[start..]);
+        rows
+    }
+
+    fn extend(&mut self, bytes: &[u8]) {
+        let len = bytes.len().min(Self::HEAD - self.head.len());
+        self.head.extend_from_slice(&bytes[..len]);
+    }
+}
+
 /// The first record with its terminator, or all of `bytes` if there is no terminator.
 pub fn first(bytes: &[u8]) -> &[u8] {
     memchr::memchr(END, bytes).map_or(bytes, |end| &bytes[..=end])
@@ -278,6 +323,10 @@ mod tests {
             records.iter().for_each(|record| write(record, &mut bytes));
             prop_assert_eq!(count(&bytes), records.len() as u64);
             prop_assert_eq!(records_of(bytes.chunks(size)), Some(records.clone()));
+            let rows_of = |head: &[u8]| head.iter().take(8).map(|byte| u64::from(*byte)).sum();
+            let mut counter = RowCounter::new(rows_of);
+            let rows: u64 = bytes.chunks(size).map(|block| counter.push(block)).sum();
+            prop_assert_eq!(rows, records.iter().map(|record| rows_of(record)).sum::<u64>());
             let chunk = |start| records_of([&bytes[FORMAT.cut(&bytes, start, start + size)]]).unwrap();
             prop_assert_eq!(Vec::from_iter((0..bytes.len()).step_by(size).flat_map(chunk)), records);
         }

@@ -22,7 +22,6 @@ pub(crate) trait AnyApp: Sync {
     fn shuffle(&self) -> Shuffle;
     fn format(&self) -> Format;
     fn top(&self) -> Option<usize>;
-    fn has_small_parts(&self) -> bool;
     fn columns(&self) -> &'static [&'static str];
     fn extra_files(&self, inputs: &[String]) -> Vec<(String, Vec<u8>)>;
     /// Whether the shuffle is [`Shuffle::Fold`] and [`App::has_few_keys`] is true.
@@ -76,10 +75,6 @@ impl<A: App> AnyApp for A {
 
     fn top(&self) -> Option<usize> {
         App::top(self)
-    }
-
-    fn has_small_parts(&self) -> bool {
-        App::has_small_parts(self)
     }
 
     fn columns(&self) -> &'static [&'static str] {

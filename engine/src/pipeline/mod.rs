@@ -104,7 +104,7 @@ pub(crate) fn parts(app: &dyn AnyApp, options: &Options, bytes: u64) -> u32 {
         return 1;
     }
 
-    let part_bytes = if app.has_small_parts() { even_share(bytes) } else { knob!(PART_BYTES, input / 4) };
+    let part_bytes = knob!(PART_BYTES, input / 4);
     options.reducers.unwrap_or_else(|| parts_by_size(bytes, part_bytes))
 }
 

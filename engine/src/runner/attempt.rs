@@ -2,6 +2,7 @@
 //! last attempt fails too, builds the job's error.
 
 use std::io::Write;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::processed::Processed;
@@ -12,6 +13,7 @@ use crate::format::Format;
 use crate::input::PartitionCell;
 use crate::report::Context;
 use crate::row::Batch;
+use crate::scratch::Scratch;
 
 /// Output is passed on in blocks of at least this many bytes.
 const BLOCK: usize = 256 << 10;
@@ -216,6 +218,16 @@ impl<'w> Work<'w> {
     /// See [`Session::set_memory`].
     pub(crate) fn set_memory(&mut self, bytes: u64) {
         self.session.set_memory(bytes);
+    }
+
+    /// See [`Session::set_first_keys`].
+    pub(crate) fn set_first_keys(&mut self, first_keys: &[Vec<u8>]) {
+        self.session.set_first_keys(first_keys);
+    }
+
+    /// See [`Session::set_scratch`].
+    pub(crate) fn set_scratch(&mut self, scratch: &Arc<dyn Scratch>) {
+        self.session.set_scratch(scratch);
     }
 
     /// See [`Session::trace_inputs`].

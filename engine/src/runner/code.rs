@@ -63,6 +63,8 @@ pub(crate) struct UserCodeRun<'c> {
     unfinished: Mutex<[i64; 2]>,
     /// The job's open checkpoint, if it has one.
     pub(super) kept: Option<&'c Kept<'c>>,
+    /// The first key of each part except the first, if the job has a [`RunnerJob::survey`].
+    pub(super) first_keys: &'c [Vec<u8>],
     /// Receives the files that the code adds to the output.
     pub(super) files: &'c dyn SideFiles,
 }
@@ -96,6 +98,7 @@ impl<'c> UserCodeRun<'c> {
             reports_progress: AtomicBool::new(false),
             unfinished: Mutex::default(),
             kept: None,
+            first_keys: &[],
             files,
         })
     }
@@ -343,6 +346,7 @@ impl<'c> UserCodeRun<'c> {
             written.clear();
             let mut work = Work::begin(&*self.job.runner, attempt, self.context, &self.halt, &|_| (), &self.job.shape)?;
             work.set_memory(self.memory_per_thread());
+            work.set_scratch(self.scratch);
             if attempt.stage == Stage::Reduce {
                 work.reducer_input_len = Some(input.len());
             }
@@ -421,8 +425,9 @@ impl<'c> UserCodeRun<'c> {
         let mut formatted = Vec::new();
         let mut count = 0;
         if self.job.writes_records {
+            let mut counter = self.job.rows_of_record.map(records::RowCounter::new);
             written.blocks(|block| {
-                count += records::count(block);
+                count += counter.as_mut().map_or_else(|| records::count(block), |counter| counter.push(block));
                 take(block)
             })?;
             return Ok(count);

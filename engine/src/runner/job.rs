@@ -19,6 +19,7 @@ use crate::format::records;
 use crate::input::Input;
 use crate::input::decode::ReadOptions;
 use crate::input::load::{Sources, Split};
+use crate::input::source::InputSource;
 use crate::job::local::{Output, check_limit, describe};
 use crate::job::sharing::{self, Sharing};
 use crate::job::tasks::Tasks;
@@ -57,6 +58,9 @@ pub enum Reduces {
     Code,
 }
 
+/// Samples an input to find the first key of each of so many parts, except the first part.
+pub(crate) type Survey = dyn Fn(&dyn InputSource, u32) -> Result<Vec<Vec<u8>>, Error> + Send + Sync;
+
 /// A job whose map, and perhaps combine and reduce, are user code.
 pub struct RunnerJob {
     /// Runs the code.
@@ -81,6 +85,8 @@ pub struct RunnerJob {
     pub skips_damage: bool,
     /// The code writes the output as [`records`], not as lines. Only for [`Shape::Packed`].
     pub writes_records: bool,
+    /// With `writes_records`: set if a record may hold several rows, so that reports count those.
+    pub rows_of_record: Option<records::RowsOf>,
     /// The columns of Parquet inputs to read; all if empty.
     pub columns: Vec<String>,
     /// The filter and the batch settings for Parquet inputs.
@@ -118,6 +124,8 @@ pub struct RunnerJob {
     pub checkpoint: Option<Checkpoint>,
     /// Notes for the user about the job's settings.
     pub notes: Vec<String>,
+    /// Set if the parts are ranges of keys. Mappers then [learn](super::Session::set_first_keys) where these begin.
+    pub(crate) survey: Option<Box<Survey>>,
     /// See [`Job::trace_inputs`].
     pub(super) traces_inputs: bool,
     /// Whether [`Runner::prepare`] has succeeded.
@@ -138,6 +146,7 @@ impl RunnerJob {
             opens_files: false,
             skips_damage: true,
             writes_records: false,
+            rows_of_record: None,
             columns: Vec::new(),
             scan: Scan::default(),
             decoded: None,
@@ -155,6 +164,7 @@ impl RunnerJob {
             intake: None,
             checkpoint: None,
             notes: Vec::new(),
+            survey: None,
             traces_inputs: false,
             ready: Mutex::new(false),
         }
@@ -296,6 +306,14 @@ impl RunnerJob {
         Ok(self.arranged(divided, &inputs, bytes))
     }
 
+    /// The first key of each part except the first. Empty unless the job has a survey.
+    fn first_keys(&self, input: &dyn InputSource, parts: u32) -> Result<Vec<Vec<u8>>, Error> {
+        match &self.survey {
+            Some(survey) if parts > 1 => survey(input, parts),
+            _ => Ok(Vec::new()),
+        }
+    }
+
     /// Rearranges `divided`, the result of dividing `inputs` into tasks of `bytes` bytes.
     fn arranged(&self, divided: Vec<Vec<Split>>, inputs: &[Listed<'_>], bytes: u64) -> Vec<Vec<Split>> {
         if self.ignores_parts {
@@ -338,6 +356,7 @@ impl RunnerJob {
             let mut code = UserCodeRun::begin(self, task_info, is_task, scratch, files, options, &context)?;
             let total_bytes = task.inputs.iter().map(|object| object.len).sum();
             code.orders_ties = self.orders_ties(total_bytes);
+            code.first_keys = task.splitters;
             run(&code, &TaskSplits { input: &input, splits: &splits })
         })
     }
@@ -422,6 +441,7 @@ impl Job for RunnerJob {
             check_limit(parts)?;
         }
 
+        let first_keys = self.first_keys(&sources, parts)?;
         let scratch: Arc<dyn Scratch> = Arc::new(Folder::new(&options.scratch));
         let reduces = if self.reduces == Reduces::None { 0 } else { parts };
         let task_info = TaskInfo { maps: splits.len() as u32, reduces, keep: true, ..TaskInfo::default() };
@@ -436,6 +456,7 @@ impl Job for RunnerJob {
         let mut code = UserCodeRun::begin(self, task_info, is_task, &scratch, &output, options, context)?;
         code.orders_ties = self.orders_ties(sources.known_bytes());
         code.kept = kept.as_ref();
+        code.first_keys = &first_keys;
 
         let run = || code.run(&Local { sources: &sources, splits: &splits }, parts, &output);
         let done = match self.runner.sharing() {
@@ -504,6 +525,7 @@ impl Tasks for RunnerJob {
         let tasks = self.arranged(divided, &inputs, task_bytes);
         let to_ranges = |task: Vec<Split>| task.into_iter().map(Range::from).collect();
         plan.tasks = tasks.into_iter().map(to_ranges).collect();
+        plan.survey = self.survey.is_some() && parts > 1;
 
         // In a shared task, each file's mapper gets the number of its file as its task number. That is right only if no
         // file is cut into several tasks.
@@ -516,6 +538,16 @@ impl Tasks for RunnerJob {
 
     fn lines_per_task(&self) -> Option<u64> {
         self.division.lines
+    }
+
+    fn survey(
+        &self,
+        inputs: &[Object],
+        parts: u32,
+        objects: &dyn Objects,
+        options: &Options,
+    ) -> Result<Vec<Vec<u8>>, Error> {
+        task::with_whole_input(inputs, objects, self.reading(options), |input| self.first_keys(input, parts))
     }
 
     fn map_task(

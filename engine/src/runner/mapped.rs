@@ -179,6 +179,7 @@ impl<'m> Mapped<'m> {
             let mut work =
                 Work::begin(&*code.job.runner, attempt, code.context, &code.halt, &progress, &code.job.shape)?;
             work.set_partition(self.partition_of(first_input));
+            work.set_first_keys(code.first_keys);
             processed.begin_attempt();
             work.processed = Some(&processed);
             if is_later_slice {

@@ -44,6 +44,7 @@ mod traced;
 use std::fmt;
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 pub use attempt::AttemptError;
 pub use checkpoint::Checkpoint;
@@ -60,6 +61,7 @@ use crate::mem::digest::Digest;
 use crate::pipeline::even_share;
 use crate::report::{Context, Observer};
 use crate::row::Batch;
+use crate::scratch::Scratch;
 pub use crate::stats::{BadRecord, Counters};
 use crate::steps::Steps;
 
@@ -348,6 +350,16 @@ pub trait Session {
     /// Tells the code, before its first input, how many bytes it may use to combine its output.
     fn set_memory(&mut self, bytes: u64) {
         let _ = bytes;
+    }
+
+    /// Tells a mapper, before its first input, the first key of each part except the first, if its job samples them.
+    fn set_first_keys(&mut self, first_keys: &[Vec<u8>]) {
+        let _ = first_keys;
+    }
+
+    /// Tells a reducer or a combiner, before its first input, where it may create temporary files.
+    fn set_scratch(&mut self, scratch: &Arc<dyn Scratch>) {
+        let _ = scratch;
     }
 
     /// Asks a mapper, before its first input, to note its [`Session::file_ends`].

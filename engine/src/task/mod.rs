@@ -31,7 +31,7 @@ pub use segment_file::SegmentEntry;
 pub(crate) use input::TaskInput;
 pub(crate) use map::{map, write_segments};
 pub(crate) use reduce::{keep_bad_records, merge, reduce, write_part};
-pub(crate) use survey::survey;
+pub(crate) use survey::{survey, with_whole_input};
 
 use crate::error::Error;
 use crate::output::commit::{Manifest, PartEntry};

@@ -208,6 +208,9 @@ pub fn fuzz(bytes: &[u8]) {
 
     let _ = output::rows::rows_of_frame(bytes);
     let _ = output::rows::batch_of_frame(bytes);
+    if let Ok(block) = gristmill_engine::order::Block::read(bytes) {
+        let _ = block.pieces(0..block.row_count(), true);
+    }
     let mut packed = gristmill_engine::row::Unpacker::default();
     let _ = packed.push(bytes).map(|()| packed.take(true));
     let _ = input::router::Router::new(Takes::Views, Default::default()).write_view(bytes, &mut Vec::new());

@@ -80,6 +80,10 @@ impl Batch {
         None
     }
 
+    pub(crate) fn in_order(batches: Vec<Self>, _: &[(usize, usize)], _: bool) -> Vec<Self> {
+        batches
+    }
+
     pub fn blank(_: &[Self], _: usize) -> Result<Self, String> {
         Err(ABSENT.into())
     }
@@ -144,15 +148,28 @@ impl Batch {
     }
 }
 
+pub(crate) struct Source(Infallible);
+
+impl Source {
+    pub(crate) fn new(batch: &Batch) -> Result<Self, String> {
+        match batch.0 {}
+    }
+
+    pub(crate) fn gather(_: &[&Self], _: &[(usize, usize)]) -> Result<Batch, String> {
+        Err(ABSENT.into())
+    }
+
+    unreachable_methods! {
+        pub(crate) fn kind(self: &Self) -> &[u8];
+        pub(crate) fn row_sizes(self: &Self) -> Vec<usize>;
+    }
+}
+
 #[derive(Default)]
 pub struct Unpacker(());
 
 impl Unpacker {
     pub fn push(&mut self, _: &[u8]) -> Option<()> {
-        None
-    }
-
-    pub fn try_append(&mut self, _: &mut Self) -> Option<usize> {
         None
     }
 

@@ -4,7 +4,7 @@
 //! `read` decodes the row groups of a file into batches (`batch`). `values` converts cells to values, and `build`
 //! converts values to arrays. `layout` converts batches to the schema of an output. `write` encodes them, and uses
 //! `chunk` for dictionary columns. `categories` detects when a row group must end because a dictionary would outgrow
-//! its indices. `packed` splits a batch into rows that can be sorted, `groups` splits it by key, and `edit` builds
+//! its indices. `packed` splits a batch into rows, `groups` splits it by key, and `gather` and `edit` build
 //! batches from other batches. `dictionary`, `metadata` and `partition` preserve a table's dictionaries, metadata and
 //! partition values. `evolve` adds columns to a table. `float_order` keeps files
 //! with floats readable for older tools. `geo` knows the metadata of GeoParquet, and `outline` finds the columns of rows.
@@ -24,6 +24,7 @@ mod edit;
 mod evolve;
 mod extensions;
 mod float_order;
+mod gather;
 pub(crate) mod geo;
 mod groups;
 mod layout;
@@ -39,6 +40,7 @@ mod values;
 mod write;
 
 pub use batch::Batch;
+pub(crate) use gather::Source;
 pub(crate) use layout::{Declared, Layout};
 pub use packed::Unpacker;
 pub(crate) use read::Reader;

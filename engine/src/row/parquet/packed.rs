@@ -1,9 +1,9 @@
-//! Packs the rows of a batch into separate records, which a shuffle can sort or partition, and unpacks such records
-//! into batches.
+//! Packs the rows of a batch into separate records, so that a dataset can be cut at any row, and unpacks such
+//! records into batches.
 //!
 //! Cells use the format of the `arrow-row` crate, which stores no schema. A *template* is an empty batch that supplies
-//! the schema for unpacking. After a sort, a reader may get any subset of the rows, so each sorted row carries a
-//! description of its template.
+//! the schema for unpacking. A reader may get any subset of the rows, so each row carries a description of its
+//! template.
 //!
 //! ```text
 //! row:         length of the description u32 | description | 1, cells  or  0 for a batch without rows
@@ -35,10 +35,24 @@ const PLAIN_TEXT: u8 = b'r';
 const ARROW_TEMPLATE: u8 = b'A';
 const WITH_EXTRAS: &[u8] = b"x";
 
-fn columns_of<'c>(types: &[&DataType], cells: impl Iterator<Item = &'c [u8]>) -> Result<Vec<ArrayRef>, ArrowError> {
+pub(super) fn columns_of<'c>(
+    types: &[&DataType],
+    cells: impl Iterator<Item = &'c [u8]>,
+) -> Result<Vec<ArrayRef>, ArrowError> {
     let converter = converter(types.iter().copied())?;
     let parser = converter.parser();
     converter.convert_rows(cells.map(|row| parser.parse(row)))
+}
+
+/// Gives decoded cells the type of `field`. `arrow-row` decodes dictionaries as plain arrays, so they are encoded again.
+/// A column stays plain if the values from several inputs overflow its index type.
+pub(super) fn restored(field: &Field, template: &ArrayRef, plain: ArrayRef) -> (Field, ArrayRef) {
+    let array = match field.data_type() {
+        DataType::Dictionary(index, _) => encoded(&plain, index, categories(field, template)),
+        data_type => conformed(&plain, data_type),
+    };
+    let array = array.unwrap_or(plain);
+    (field.clone().with_data_type(array.data_type().clone()), array)
 }
 
 /// Builds an empty column with these categories.
@@ -193,18 +207,7 @@ impl Batch {
         let rows = starts.zip(ends).map(|(start, end)| &cells[*start..*end]);
         let schema = self.arrow.schema_ref();
 
-        // `arrow-row` decodes dictionaries as plain arrays, so encode them again. A column stays plain if the values
-        // from several inputs overflow its index type.
-        let restored = |(n, plain): (usize, ArrayRef)| {
-            let field = schema.field(n);
-            let template = self.arrow.column(n);
-            let array = match field.data_type() {
-                DataType::Dictionary(index, _) => encoded(&plain, index, categories(field, template)),
-                data_type => conformed(&plain, data_type),
-            };
-            let array = array.unwrap_or(plain);
-            (field.clone().with_data_type(array.data_type().clone()), array)
-        };
+        let restored = |(n, plain): (usize, ArrayRef)| restored(schema.field(n), self.arrow.column(n), plain);
 
         guarded(|| {
             let types: Vec<_> = self.arrow.columns().iter().map(Array::data_type).collect();
@@ -244,12 +247,8 @@ impl Batch {
         Ok(bytes)
     }
 
-    /// Calls `take` with each row, as a header and the cells, for an [`Unpacker`]. For an empty batch it calls `take`
-    /// once, to pass on the columns.
-    ///
-    /// # Errors
-    /// Fails unless it [can be packed](Batch::can_be_packed), or if a column would lose the order of its categories.
-    pub fn pack(&self, take: &mut dyn FnMut([&[u8]; 2])) -> Result<(), String> {
+    /// Fails if a description cannot hold the ordered categories of a column.
+    pub(super) fn check_categories(&self) -> Result<(), String> {
         for (field, array) in self.fields_and_arrays() {
             if packed_categories(field, array).is_some_and(|categories| !fit_description(&categories)) {
                 return Err(format!(
@@ -260,7 +259,16 @@ impl Batch {
                 ));
             }
         }
+        Ok(())
+    }
 
+    /// Calls `take` with each row, as a header and the cells, for an [`Unpacker`]. For an empty batch it calls `take`
+    /// once, to pass on the columns.
+    ///
+    /// # Errors
+    /// Fails unless it [can be packed](Batch::can_be_packed), or if a column would lose the order of its categories.
+    pub fn pack(&self, take: &mut dyn FnMut([&[u8]; 2])) -> Result<(), String> {
+        self.check_categories()?;
         let description = self.description()?;
         let len = (description.len() as u32).to_le_bytes();
         let is_row = u8::from(!self.is_empty());
@@ -321,40 +329,6 @@ impl Unpacker {
         Some(())
     }
 
-    /// Moves all rows of `other` to the end, and returns their number. `None`, and no change, unless all rows of both
-    /// have the same schema, and their batch would not [share values](Batch::shares_values).
-    pub fn try_append(&mut self, other: &mut Self) -> Option<usize> {
-        let [added] = &other.kinds[..] else { return None };
-        if added.ends.is_empty() {
-            return None;
-        }
-
-        if self.kinds.is_empty() {
-            let template = parse_description(&added.description)?;
-            if template.shares_values() {
-                return None;
-            }
-            *self = std::mem::take(other);
-            return Some(self.order.len());
-        }
-
-        let [kind] = &mut self.kinds[..] else { return None };
-        if kind.description != added.description {
-            return None;
-        }
-
-        for end in &added.ends {
-            self.order.push((0, kind.ends.len()));
-            kind.ends.push(kind.cells.len() + end);
-        }
-        kind.cells.extend_from_slice(&added.cells);
-        self.bytes += added.cells.len();
-
-        let row_count = added.ends.len();
-        *other = Self::default();
-        Some(row_count)
-    }
-
     /// Whether nothing was added.
     pub fn is_empty(&self) -> bool {
         self.kinds.is_empty()
@@ -372,13 +346,21 @@ impl Unpacker {
     /// Fails if a row is damaged.
     pub fn take(&mut self, merges: bool) -> Result<Vec<Batch>, String> {
         let Self { kinds, order, .. } = std::mem::take(self);
-        let mut batches = kinds.iter().map(Kind::batch).collect::<Result<Vec<_>, _>>()?;
+        let batches = kinds.iter().map(Kind::batch).collect::<Result<_, _>>()?;
+        Ok(Batch::in_order(batches, &order, merges))
+    }
+}
+
+impl Batch {
+    /// Interleaves the rows of batches with different schemas. `order` has the index of each row's batch, and its number
+    /// there, which counts up from 0. For `merges`, see [`Unpacker::take`].
+    pub(crate) fn in_order(mut batches: Vec<Self>, order: &[(usize, usize)], merges: bool) -> Vec<Self> {
         if batches.len() == 1 || order.is_empty() {
             batches.truncate(1);
-            return Ok(batches);
+            return batches;
         }
-        if merges && let Some(batch) = merged(&batches, &order) {
-            return Ok(vec![batch]);
+        if merges && let Some(batch) = merged(&batches, order) {
+            return vec![batch];
         }
 
         let slice = |run: &[(usize, usize)]| {
@@ -386,7 +368,7 @@ impl Unpacker {
             batches[kind].slice(start, run.len())
         };
         let runs = order.chunk_by(|(kind, _), (next_kind, _)| kind == next_kind);
-        Ok(runs.map(slice).collect())
+        runs.map(slice).collect()
     }
 }
 

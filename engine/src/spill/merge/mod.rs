@@ -143,8 +143,9 @@ impl<C: Cursor> Merge<C> {
         self.current().map_or(&[], C::value)
     }
 
+    /// The cursor that has the current record.
     #[inline]
-    fn current(&self) -> Option<&C> {
+    pub(crate) fn current(&self) -> Option<&C> {
         let winner = self.winner?;
         if !self.has_started || !winner.is_live() {
             return None;

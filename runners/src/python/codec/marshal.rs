@@ -24,8 +24,6 @@ pub(crate) mod mark {
     /// Our own extension of marshal, for a packed row of a batch. It has the same layout as `BYTES`, and is never sent
     /// to an interpreter.
     pub(crate) const PACKED: u8 = b'K';
-    /// Like `PACKED`, but holds a batch in Arrow's IPC format whose rows share one key.
-    pub(crate) const BATCH: u8 = b'B';
 }
 
 /// A cursor over marshalled data: the bytes that are still unread.
@@ -120,7 +118,7 @@ impl<'m> Reader<'m> {
                     let digits = self.number()?.unsigned_abs() as usize;
                     self.take(digits.checked_mul(2)?)?;
                 }
-                mark::BYTES | mark::STR | mark::PACKED | mark::BATCH => drop(self.sized()?),
+                mark::BYTES | mark::STR | mark::PACKED => drop(self.sized()?),
                 mark::TUPLE | mark::LIST => remaining = remaining.checked_add(self.len()?)?,
                 mark::DICT if enclosing.len() < MAX_DEPTH => {
                     enclosing.push(remaining);

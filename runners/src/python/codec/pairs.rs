@@ -10,7 +10,7 @@ pub(crate) const TOO_LARGE: &str =
     "its pairs exceed a limit: 16 KiB for integers in keys, 100 levels of tuples, 1 GiB for a key with its values";
 /// Error for invalid records. Only this program writes these records, so an invalid one must have been corrupted.
 pub(crate) const DAMAGED: &str = "the stored copy of its input is damaged";
-/// The pair `(True, None)`. In the result of a sort for `map_groups`, it precedes the pairs of each key.
+/// The pair `(True, None)`. After a sort for `map_groups`, an interpreter gets it before the pairs of each key.
 pub(crate) const KEY_MARK: &[u8] = &[mark::TRUE, mark::NONE];
 
 /// Iterates over a marshalled list of alternating keys and values. Calls `visit` with the bytes of each pair and the

@@ -1,18 +1,18 @@
-//! Reads the records of a dataset for a mapper: pairs, batches, the packed rows of batches, or totals.
+//! Reads the records of a dataset for a mapper: pairs, batches, the blocks of a sort, the packed rows of batches, or
+//! totals.
 
 use gristmill_engine::error::Message;
 use gristmill_engine::format::records;
+use gristmill_engine::order::{Block, Piece};
 use gristmill_engine::row::{Batch, Unpacker};
 use gristmill_engine::totals::{Finished, Results};
 
 use super::probe::Probe;
 use super::router::Router;
-use super::small_groups::SmallGroups;
 use crate::python::codec::marshal::{Reader, begin, mark};
 use crate::python::codec::pairs::{self, DAMAGED};
 use crate::python::codec::tags;
 use crate::python::frame::{self, BATCH, CACHED, Down};
-use crate::python::output::gathered::{Gathered, RECORD};
 use crate::python::plan::Takes;
 
 #[derive(Default)]
@@ -24,12 +24,8 @@ pub(crate) struct DatasetRows {
     pairs: Vec<u8>,
     pair_count: usize,
     packed: Unpacker,
-    /// Collects the small batches that a grouping sort has stored. They are forwarded before the rows in `packed`.
-    gathered: Gathered,
     /// Set if the dataset holds totals.
     results: Option<Results>,
-    /// The complete groups that precede the rows in `gathered` and `packed`.
-    small_groups: SmallGroups,
 }
 
 impl DatasetRows {
@@ -79,23 +75,72 @@ impl DatasetRows {
         }
 
         if Batch::is_stored(record) {
-            self.flush_pairs(router, out)?;
-            self.flush_packed(router, out)?;
-            return router.batch(&Batch::of_stored(record)?, out);
+            self.add_batch(&Batch::of_stored(record)?, router, out)
+        } else if Block::is_stored(record) {
+            self.add_block(&Block::read(record)?, router, out)
+        } else {
+            self.add_pair(record, router, out)
+        }
+    }
+
+    fn add_batch(&mut self, batch: &Batch, router: &mut Router, out: &mut Vec<u8>) -> Result<(), Message> {
+        self.flush_pairs(router, out)?;
+        self.flush_packed(router, out)?;
+        router.batch(batch, out)
+    }
+
+    fn add_block(&mut self, block: &Block, router: &mut Router, out: &mut Vec<u8>) -> Result<(), Message> {
+        let sends_batches = self.probe.is_none() && matches!(router.takes, Takes::Rows | Takes::Tables);
+        if sends_batches
+            && let Some(batch) = block.whole_batch()
+            && !batch.shares_values()
+        {
+            return self.add_groups(batch, block.marks(), router, out);
         }
 
+        let mut start = 0;
+        for end in block.marks() {
+            self.add_pieces(block.pieces(start..*end, router.merges())?, router, out)?;
+            self.add_pair(pairs::KEY_MARK, router, out)?;
+            start = *end;
+        }
+        self.add_pieces(block.pieces(start..block.row_count(), router.merges())?, router, out)
+    }
+
+    /// Sends one batch for all its groups, which begin at the rows `marks`. A batch for each small group would take much
+    /// longer to build and parse than its few rows.
+    fn add_groups(
+        &mut self,
+        batch: &Batch,
+        mut marks: &[usize],
+        router: &mut Router,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Message> {
+        if let [0, later_marks @ ..] = marks {
+            self.add_pair(pairs::KEY_MARK, router, out)?;
+            marks = later_marks;
+        }
+
+        // The marks apply to the very next batch.
+        self.flush_pairs(router, out)?;
+        self.flush_packed(router, out)?;
+        if !marks.is_empty() {
+            let rows: Vec<_> = marks.iter().flat_map(|row| (*row as u32).to_le_bytes()).collect();
+            frame::append(Down::Marks, &[&rows], router.frames_for_interpreter());
+        }
+        router.batch(batch, out)
+    }
+
+    fn add_pieces(&mut self, pieces: Vec<Piece<'_>>, router: &mut Router, out: &mut Vec<u8>) -> Result<(), Message> {
+        pieces.into_iter().try_for_each(|piece| match piece {
+            Piece::Batch(batch) => self.add_batch(&batch, router, out),
+            Piece::Record(pair) => self.add_pair(pair, router, out),
+        })
+    }
+
+    #[inline]
+    fn add_pair(&mut self, record: &[u8], router: &mut Router, out: &mut Vec<u8>) -> Result<(), Message> {
         let (key, value) = pairs::split(record).ok_or(DAMAGED)?;
-        if let Some(stream) = value.strip_prefix(&[mark::BATCH]) {
-            let stream = Reader(stream).sized().ok_or(DAMAGED)?;
-            let batch = Batch::read_arrow(stream)?;
-            self.flush_pairs(router, out)?;
-            if !self.packed.is_empty() || self.gathered.refuses(&batch, RECORD) {
-                self.flush_packed(router, out)?;
-            }
-            self.gathered.push(batch);
-            return Ok(());
-        }
-
         if let Some(row) = value.strip_prefix(&[mark::PACKED]) {
             self.flush_pairs(router, out)?;
             let row = Reader(row).sized().ok_or(DAMAGED)?;
@@ -106,15 +151,7 @@ impl DatasetRows {
             return Ok(());
         }
 
-        if record == pairs::KEY_MARK && self.try_hold_group(router) {
-            if self.small_groups.is_full() {
-                self.small_groups.flush(router, out)?;
-            }
-            return Ok(());
-        }
-
-        let has_pending_rows = !self.packed.is_empty() || !self.gathered.is_empty() || !self.small_groups.is_empty();
-        if has_pending_rows {
+        if !self.packed.is_empty() {
             self.flush_packed(router, out)?;
         }
 
@@ -138,12 +175,6 @@ impl DatasetRows {
         Ok(())
     }
 
-    /// Moves the pending rows, which end a group, to the small groups. Returns whether it did.
-    fn try_hold_group(&mut self, router: &Router) -> bool {
-        let sends_batches = self.probe.is_none() && matches!(router.takes, Takes::Rows | Takes::Tables);
-        sends_batches && self.small_groups.add(&mut self.packed, &mut self.gathered)
-    }
-
     fn flush_pairs(&mut self, router: &mut Router, out: &mut Vec<u8>) -> Result<(), Message> {
         let mut needs_interpreter = self.pair_count > 0;
         if needs_interpreter && router.is_direct() {
@@ -163,11 +194,7 @@ impl DatasetRows {
     }
 
     fn flush_packed(&mut self, router: &mut Router, out: &mut Vec<u8>) -> Result<(), Message> {
-        self.small_groups.flush(router, out)?;
-
-        let gathered = self.gathered.take_whole();
-        let unpacked = self.packed.take(router.merges())?;
-        for batch in gathered.iter().chain(&unpacked) {
+        for batch in &self.packed.take(router.merges())? {
             router.batch(batch, out)?;
         }
         Ok(())

@@ -4,7 +4,7 @@
 //! `probe` joins a dataset without sorting, `groups` feeds a reducer, and `join` joins rows by column names. The
 //! `router` sends `rows` to the interpreter, and may send batches as `columns`. It bypasses the interpreter if the task
 //! has no function. With `views`, a batch stays in this program, and the interpreter gets only the columns that it
-//! reads. `small_groups` puts many groups of `map_groups` into one batch. The first frame of a task holds its
+//! reads. The first frame of a task holds its
 //! `description`. `partition` has the cells that the folders of a file add to its rows.
 
 mod columns;
@@ -19,6 +19,5 @@ pub(crate) mod partition;
 pub(crate) mod probe;
 pub(crate) mod router;
 pub(crate) mod rows;
-mod small_groups;
 mod text;
 pub(crate) mod views;

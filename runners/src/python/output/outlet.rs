@@ -5,6 +5,7 @@ use std::borrow::Borrow;
 use gristmill_engine::convert::Encoder;
 use gristmill_engine::error::{Advice, Message};
 use gristmill_engine::format::records;
+use gristmill_engine::order::{Items, KeyedWriter};
 use gristmill_engine::row::{Batch, Value};
 use gristmill_engine::runner::{Counters, FileEnd};
 use gristmill_engine::stats::counters::COUNTED_RECORDS;
@@ -13,7 +14,6 @@ use gristmill_engine::totals::Table;
 
 use super::census::Census;
 use super::file_ends::FileEnds;
-use super::gathered::{GATHERED, Gathered, Piece};
 use super::pruner::Pruner;
 use super::rows::{INVALID, batch_of_frame, rows_of_frame};
 use super::views::View;
@@ -51,8 +51,8 @@ pub(crate) struct Outlet {
     pruner: Option<Pruner>,
     /// Set for [`End::Types`]. The reader of CSV fills it, and passes on no rows.
     pub(crate) inference: Option<Inference>,
-    /// Buffered batches, for [`End::Groups`].
-    gathered: Gathered,
+    /// The latest rows of batches for a sort. They must be flushed before any pair is written.
+    keyed: KeyedWriter,
     /// The last metadata-only batch in its stored form, kept to skip duplicates.
     metadata: Vec<u8>,
     pub(crate) doubts: Doubts,
@@ -113,9 +113,6 @@ impl Outlet {
         if let Some(totals) = &mut self.totals {
             totals.set_memory(bytes);
         }
-        if let Some(pruner) = &mut self.pruner {
-            pruner.set_memory(bytes);
-        }
     }
 
     /// Notes that it has got all output of this many files, and none of the later ones.
@@ -169,21 +166,13 @@ impl Outlet {
                 Ok(())
             }
             (_, End::Stream) => write_arrow_frame(batch, out),
-            (_, End::Groups(_)) if !batch.is_empty() => {
-                self.keep_metadata(batch, out)?;
-                let batch = batch.without_metadata();
-                if self.gathered.refuses(&batch, GATHERED) {
-                    self.flush_gathered(out)?;
-                }
-                self.gathered.push(batch);
-                Ok(())
-            }
             (_, End::Side(_)) => {
                 self.number += (ROW_BYTES * batch.len() + batch.decoded_size()) as u64;
                 Ok(batch.store(&mut self.record, out)?)
             }
             (_, End::Pairs | End::Batches) => Ok(batch.store(&mut self.record, out)?),
-            _ => self.pack_by_columns(batch, out),
+            (_, End::Rows) => self.pack(batch, out),
+            _ => self.write_by_columns(batch, out),
         }
     }
 
@@ -214,32 +203,8 @@ impl Outlet {
         }
     }
 
-    /// Writes the buffered batches as records. Must be called before writing any other row, to preserve the order.
-    fn flush_gathered(&mut self, out: &mut Vec<u8>) -> Result<(), Message> {
-        let End::Groups(names) = self.end.clone() else { return Ok(()) };
-        for piece in self.gathered.take(&names) {
-            let group = match piece {
-                Piece::Group(group) => group,
-                Piece::Mixed(batch) => {
-                    self.pack_by_columns(&batch, out)?;
-                    continue;
-                }
-            };
-            let first = group.select(&names).ok_or(INVALID)?.slice(0, 1);
-            for row in first.rows() {
-                self.begin_pair(row?.fields().iter().map(|(_, cell)| cell));
-            }
-
-            let mut stream = Vec::new();
-            group.write_arrow(&mut stream)?;
-            begin(mark::BATCH, stream.len(), &mut self.record);
-            self.record.extend_from_slice(&stream);
-            records::write(&self.record, out);
-        }
-        Ok(())
-    }
-
-    fn pack_by_columns(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), Message> {
+    /// Writes a batch for a sort, with the keys that [`Outlet::begin_pair`] gives.
+    fn write_by_columns(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), Message> {
         let keys = batch.select(&self.needed_columns).ok_or(INVALID)?;
         let columns = (0..self.needed_columns.len()).map(|n| keys.column(n)).collect::<Result<Vec<_>, _>>()?;
         let write_key = |outlet: &mut Self, row: usize| {
@@ -248,13 +213,13 @@ impl Outlet {
         };
         let rows = match &mut self.pruner {
             Some(pruner) if !batch.is_empty() => pruner.rows(&columns, batch.len())?,
-            _ => return self.pack(batch, write_key, out),
+            _ => return self.write_keyed(batch, write_key, out),
         };
         if rows.is_empty() {
             return self.keep_metadata(batch, out);
         }
         let write_key = |outlet: &mut Self, position: usize| write_key(outlet, rows[position] as usize);
-        self.pack(&batch.only(&rows)?, write_key, out)
+        self.write_keyed(&batch.only(&rows)?, write_key, out)
     }
 
     /// Writes the rows of a view: as a batch, unless a column has mixed types.
@@ -264,7 +229,7 @@ impl Outlet {
         {
             let Some(keys) = &view.keys else { return self.batch(&batch, out) };
             let write_key = |outlet: &mut Self, row: usize| keys[row].clone_into(&mut outlet.record);
-            return self.pack(&batch, write_key, out);
+            return self.write_keyed(&batch, write_key, out);
         }
 
         let rows = view.rows()?;
@@ -287,23 +252,38 @@ impl Outlet {
         self.pairs(&list, out)
     }
 
-    /// Appends a pair for each row of a batch. The callback `key` must overwrite `self.record` with the key of the
-    /// given row.
-    fn pack(&mut self, batch: &Batch, key: impl Fn(&mut Self, usize), out: &mut Vec<u8>) -> Result<(), Message> {
+    /// Writes a batch for a sort. The callback `key` must overwrite `self.record` with the key of the given row.
+    fn write_keyed(&mut self, batch: &Batch, key: impl Fn(&mut Self, usize), out: &mut Vec<u8>) -> Result<(), Message> {
         self.keep_metadata(batch, out)?;
-        let mut row = 0;
-        batch.pack(&mut |[head, cells]| {
-            // An empty batch is written as one pair without a key.
-            if batch.is_empty() {
-                self.record = vec![mark::NONE];
-            } else {
-                key(self, row);
-                row += 1;
-                if !self.needs_key() {
-                    return;
-                }
-            }
+        if batch.is_empty() {
+            return Ok(batch.without_metadata().template()?.store(&mut self.record, out)?);
+        }
 
+        let mut keys = Items::default();
+        let mut rows = Vec::with_capacity(batch.len());
+        for row in 0..batch.len() {
+            key(self, row);
+            if self.needs_key() {
+                keys.push(&self.record);
+                rows.push(row as u32);
+            }
+        }
+
+        match rows.len() {
+            0 => {}
+            len if len == batch.len() => self.keyed.push(batch, keys, out)?,
+            _ => self.keyed.push(&batch.only(&rows)?, keys, out)?,
+        }
+        Ok(())
+    }
+
+    /// Appends a pair without a key for each row of a batch, or one pair for an empty batch.
+    fn pack(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), Message> {
+        self.keep_metadata(batch, out)?;
+        self.keyed.flush(out)?;
+        batch.pack(&mut |[head, cells]| {
+            self.record.clear();
+            self.record.push(mark::NONE);
             begin(mark::PACKED, head.len() + cells.len(), &mut self.record);
             self.record.extend_from_slice(head);
             self.record.extend_from_slice(cells);
@@ -366,7 +346,7 @@ impl Outlet {
                 self.batch(&batch, out)?;
             }
             _ => {
-                self.flush_gathered(out)?;
+                self.keyed.flush(out)?;
                 for row in rows {
                     self.begin_pair(needed_columns.iter().map(|name| row.field(name).unwrap_or(&Value::Null)));
                     if self.needs_key() {
@@ -411,6 +391,7 @@ impl Outlet {
             _ if self.end.keys().is_some() => return self.take_keyed(&values, out),
             End::Count => self.number += values.len() as u64,
             _ => {
+                self.keyed.flush(out)?;
                 for value in values {
                     self.value(value, out);
                 }
@@ -445,7 +426,7 @@ impl Outlet {
 
     /// Writes a list of pairs from the interpreter.
     pub(crate) fn pairs(&mut self, list: &[u8], out: &mut Vec<u8>) -> Result<(), Message> {
-        self.flush_gathered(out)?;
+        self.keyed.flush(out)?;
         let written = match self.end {
             End::Stream => write_stream_frame(PAIRS_FRAME, out, |out| {
                 out.extend_from_slice(list);
@@ -483,7 +464,7 @@ impl Outlet {
 
     /// Appends the last records, and adds to the task's counters.
     pub(crate) fn finish(&mut self, counters: &mut Counters, out: &mut Vec<u8>) -> Result<(), Message> {
-        self.flush_gathered(out)?;
+        self.keyed.flush(out)?;
         if matches!(self.end, End::Side(_)) && self.number > 0 {
             counters.insert(Join::EXTRA_BYTES_COUNTER.into(), self.number as i64);
         }

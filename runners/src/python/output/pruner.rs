@@ -9,15 +9,12 @@ use gristmill_engine::totals::{Keys, compare_scalars};
 use crate::python::codec::key;
 use crate::python::plan::{Descends, Needed};
 
-/// Maximum bytes of the keys that a task remembers.
-const MAX_BYTES: usize = 16 << 20;
+/// Maximum bytes of the keys that a task remembers. It is fixed, because the parts of the sort depend on its input.
+const MAX_BYTES: usize = 8 << 20;
 
 pub(super) enum Pruner {
-    /// Keeps the first row of each key. It forgets its keys once they take `max_bytes`.
-    Firsts {
-        keys: Keys,
-        max_bytes: usize,
-    },
+    /// Keeps the first row of each key. It forgets its keys once they take [`MAX_BYTES`].
+    Firsts(Keys),
     Best(Best),
 }
 
@@ -35,7 +32,7 @@ pub(super) struct Best {
 impl Pruner {
     pub(super) fn new(needed: Needed) -> Self {
         match needed {
-            Needed::Firsts => Self::Firsts { keys: Keys::new(key::encode_cell), max_bytes: MAX_BYTES },
+            Needed::Firsts => Self::Firsts(Keys::new(key::encode_cell)),
             Needed::Best { limit, descends } => {
                 let keys = BinaryHeap::new();
                 Self::Best(Best { limit, descends, keys, bytes: 0, tuple: Vec::new(), sorted: Vec::new() })
@@ -43,23 +40,17 @@ impl Pruner {
         }
     }
 
-    pub(super) fn set_memory(&mut self, bytes: usize) {
-        if let Self::Firsts { max_bytes, .. } = self {
-            *max_bytes = bytes.min(MAX_BYTES);
-        }
-    }
-
     /// The rows with these key columns that may be needed.
     pub(super) fn rows(&mut self, columns: &[Column<'_>], rows: usize) -> Result<Vec<u32>, String> {
-        let (keys, max_bytes) = match self {
-            Self::Firsts { keys, max_bytes } => (keys, *max_bytes),
+        let keys = match self {
+            Self::Firsts(keys) => keys,
             Self::Best(best) => {
                 let candidates = columns.first().and_then(|column| best.candidates(column, rows));
                 return Ok(candidates.unwrap_or_else(|| (0..rows as u32).collect()));
             }
         };
 
-        if keys.bytes() > max_bytes {
+        if keys.bytes() > MAX_BYTES {
             keys.clear();
         }
         let columns: Vec<_> = columns.iter().collect();
@@ -70,7 +61,7 @@ impl Pruner {
     /// Whether the pair with this marshalled key may be needed.
     pub(super) fn keeps(&mut self, key: &[u8]) -> bool {
         match self {
-            Self::Firsts { .. } => true,
+            Self::Firsts(_) => true,
             Self::Best(best) => best.keeps(key),
         }
     }

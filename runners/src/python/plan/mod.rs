@@ -13,6 +13,7 @@ use std::path::PathBuf;
 
 use gristmill_engine::app::Format;
 use gristmill_engine::job::{AppJob, Job};
+use gristmill_engine::order::Block;
 use gristmill_engine::row::Scan;
 use gristmill_engine::runner::{BATCHES, Division, Layout, RunnerJob, Stage};
 use gristmill_engine::steps::{Graph, Pass, Work, Writes};
@@ -216,7 +217,7 @@ impl Plan {
                 Some(Box::new(RunnerJob::concatenating(pass, Some(*parts))))
             }
             _ if step.concatenates() => Some(Box::new(RunnerJob::concatenating(pass, None))),
-            Some(Native::Sort(sort)) => Some(Box::new(AppJob(sort.clone()))),
+            Some(Native::Sort(sort)) => Some(Box::new(sort.job())),
             Some(Native::Totals(merging)) => Some(Box::new(AppJob(merging.app()))),
             _ => None,
         }
@@ -287,6 +288,11 @@ impl Plan {
         }
         job.prefers_large_tasks = self.route(pass, Stage::Map).is_some_and(Route::only_combines);
         job.ignores_parts = self.mapped_step(pass).is_some_and(Native::reads_combined_rows) && pass.work != Work::Probe;
+
+        let writing_stage = if pass.work.shuffles() { Stage::Reduce } else { Stage::Map };
+        if self.route(pass, writing_stage).is_some_and(|route| route.end.may_have_blocks()) {
+            job.rows_of_record = Some(Block::rows_of_record);
+        }
 
         if let Some(read) = self.read(pass) {
             job.reads_records = read.is_stored;

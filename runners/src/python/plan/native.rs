@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use gristmill_engine::order::Ties;
 use gristmill_engine::row::Batch;
 use gristmill_engine::totals::{Merge, Results, Totals};
 use serde::Deserialize;
@@ -47,13 +48,13 @@ impl Native {
     /// Whether the size of its input depends on threads and memory. Its division into parts then does too, which must
     /// not show in the tasks that read them.
     pub(super) fn reads_combined_rows(&self) -> bool {
-        matches!(self, Self::Totals(_) | Self::Sort(Sort { keeps_first: true, .. }))
+        matches!(self, Self::Totals(_))
     }
 
     /// Whether a task that reads the step's result must get whole parts.
     pub(super) fn has_whole_parts(&self) -> bool {
         match self {
-            Self::Sort(sort) => sort.marks_keys,
+            Self::Sort(sort) => sort.ties == Ties::Mark,
             Self::Join(_) | Self::Totals(_) => false,
             Self::Parts(_) => true,
         }
@@ -85,8 +86,14 @@ pub(super) fn parse(plan: &str) -> serde_json::Result<BTreeMap<usize, Native>> {
 
     let mut steps = BTreeMap::new();
     for (step, descends) in sorts {
-        let sort = Sort { descends, keeps_first: firsts.contains(&step), marks_keys: groups.contains(&step) };
-        steps.insert(step, Native::Sort(sort));
+        let ties = if firsts.contains(&step) {
+            Ties::First
+        } else if groups.contains(&step) {
+            Ties::Mark
+        } else {
+            Ties::Keep
+        };
+        steps.insert(step, Native::Sort(Sort { descends, ties }));
     }
     for (step, join) in joins {
         steps.insert(step, Native::Join(join));

@@ -59,8 +59,7 @@ pub(crate) enum Needed {
 impl Route {
     /// Whether the task calls no function, and combines its rows by key.
     pub(super) fn only_combines(&self) -> bool {
-        let combines = matches!(self.end, End::Totals(_)) || matches!(self.needed, Some(Needed::Firsts));
-        self.takes == Takes::Nothing && combines
+        self.takes == Takes::Nothing && matches!(self.end, End::Totals(_))
     }
 
     /// Whether the task may start without an interpreter. A side of a join may not, because its interpreter writes the
@@ -101,13 +100,13 @@ pub(crate) enum End {
     Side(Vec<String>),
     /// A dataset with one record per row, so that it can be split at any row.
     Rows,
-    /// Like `Rows`, with these columns as the keys.
+    /// The input of a sort, with these columns as the keys.
     Keys(Vec<String>),
     /// Like `Keys`, for a sort whose order is visible in the result (`sort_by`).
     Order(Vec<String>),
-    /// Like `Keys`, but many rows with one key may share a record.
+    /// Like `Keys`, for the groups of `group_by`.
     Groups(Vec<String>),
-    /// Like `Rows`, with random keys from this seed.
+    /// The input of a sort, with random keys from this seed.
     Shuffle(u64),
     /// Rows in an output format: these columns (all if empty), compressed with the named codec.
     Table { columns: Vec<String>, compress: Option<String> },
@@ -124,6 +123,11 @@ pub(crate) enum End {
 }
 
 impl End {
+    /// Whether it may write the blocks of a sort. For `Rows`, these are views with keys from a function.
+    pub(super) fn may_have_blocks(&self) -> bool {
+        matches!(self, Self::Rows | Self::Keys(_) | Self::Order(_) | Self::Groups(_) | Self::Shuffle(_))
+    }
+
     /// The key columns of the rows, if there are any.
     pub(crate) fn keys(&self) -> Option<&[String]> {
         match self {

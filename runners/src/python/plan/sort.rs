@@ -1,10 +1,8 @@
-//! The pass of `sort_by`, `shuffle`, `group_by`, and `distinct` by columns: sorts the pairs of a dataset into sampled
-//! key ranges, without an interpreter.
+//! The pass of `sort_by`, `shuffle`, `group_by`, and `distinct` by columns: the engine's sort, with Python's keys.
 
-use gristmill_engine::app::{App, Bytes, Chunk, Emit, Format, Output, Shuffle, Values};
-use gristmill_engine::format::records;
-use gristmill_engine::mem::hash::stable_hash;
-use gristmill_engine::row::Batch;
+use gristmill_engine::error::Message;
+use gristmill_engine::order::{self, Keying, Ties};
+use gristmill_engine::runner::RunnerJob;
 use serde::Deserialize;
 
 use crate::python::codec::key;
@@ -60,79 +58,42 @@ impl Descends {
     }
 }
 
-/// The sort job. It drops the keys from its output, except for keys that are instances of a class: `Sorted` in
-/// `_operators/each.py` needs those to check the result against the class's own ordering.
+/// A step that sorts.
 #[derive(Clone, Debug)]
 pub(super) struct Sort {
     pub(super) descends: Descends,
-    /// Whether only the first pair of each key is written.
-    pub(super) keeps_first: bool,
-    /// Whether to write [`pairs::KEY_MARK`] before the pairs of each key.
-    pub(super) marks_keys: bool,
+    pub(super) ties: Ties,
 }
 
-/// Key prefix of a metadata-only batch. It sorts first, so that a limit does not drop the batch.
-const METADATA: u8 = 0;
+impl Sort {
+    pub(super) fn job(&self) -> RunnerJob {
+        order::job(PythonKeys { sort: self.clone(), tuple: Vec::new() }, self.ties)
+    }
+}
 
-impl App for Sort {
-    type Value = Bytes;
-    const SHUFFLE: Shuffle = Shuffle::Sort;
+/// Encodes marshalled keys for a sort.
+#[derive(Clone)]
+struct PythonKeys {
+    sort: Sort,
+    tuple: Vec<u8>,
+}
 
-    fn map<E: Emit<Bytes>>(&self, chunk: &Chunk<'_>, out: &mut E) {
-        let mut reader = records::Reader::default();
-        let mut tuple = Vec::new();
-        let mut sorted = Vec::new();
-        let mut pair = Vec::new();
-        let read = reader.push(chunk.bytes(), |record| {
-            if Batch::is_stored(record) {
-                let hash = stable_hash(record).to_le_bytes();
-                let key = [&[METADATA][..], &hash].concat();
-                out.emit(&key, record);
-                return Some(());
-            }
-
-            let (original, value) = pairs::split(record)?;
-            let plain = key::without_original(original);
-            sorted.clear();
-            pair.clear();
-            let encoded = self.descends.encode(plain, &mut tuple, &mut sorted);
-            if encoded.is_none() {
-                let start_of_chunk = &chunk.bytes()[..0];
-                out.bad_record(start_of_chunk, pairs::TOO_LARGE);
-                return Some(());
-            }
-
-            pair.push(mark::NONE);
-            pair.extend_from_slice(value);
-            let is_instance = plain.len() < original.len();
-            let keeps_key = is_instance && !self.marks_keys;
-            out.emit(&sorted, if keeps_key { record } else { &pair });
-            Some(())
-        });
-
-        if read.is_none() || !reader.is_complete() {
-            out.bad_record(chunk.bytes(), DAMAGED);
-        }
+impl Keying for PythonKeys {
+    fn encode(&mut self, key: &[u8], sorted: &mut Vec<u8>) -> Result<(), Message> {
+        let encoded = self.sort.descends.encode(key::without_original(key), &mut self.tuple, sorted);
+        encoded.ok_or_else(|| pairs::TOO_LARGE.into())
     }
 
-    fn reduce<V: Values<Bytes>>(&self, key: &[u8], pairs: &mut V, out: &mut Output<'_>) {
-        if self.marks_keys {
-            out.stored(pairs::KEY_MARK);
-        }
-        while let Some(pair) = pairs.next() {
-            out.stored(pair);
-            if self.keeps_first || key.starts_with(&[METADATA]) {
-                break;
-            }
-        }
-    }
+    /// The result has no keys, except for those that are instances of a class: `Sorted` in `_operators/each.py` needs
+    /// them to check the result against the class's own ordering.
+    fn split(&mut self, pair: &[u8], sorted: &mut Vec<u8>, kept: &mut Vec<u8>) -> Result<(), Message> {
+        let (key, value) = pairs::split(pair).ok_or(DAMAGED)?;
+        self.encode(key, sorted)?;
 
-    fn format(&self) -> Format {
-        records::FORMAT
-    }
-
-    fn has_small_parts(&self) -> bool {
-        // A part with groups is never divided among tasks.
-        self.marks_keys
+        let is_instance = key::without_original(key).len() < key.len();
+        let keeps_key = is_instance && self.sort.ties != Ties::Mark;
+        kept.extend_from_slice(if keeps_key { key } else { &[mark::NONE] });
+        kept.extend_from_slice(value);
+        Ok(())
     }
 }

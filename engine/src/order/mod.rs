@@ -1,0 +1,110 @@
+//! Sorts the rows of a dataset by their keys, and keeps their columns together.
+//!
+//! Rows travel in [`Block`]s. A row belongs to a batch, or is a record that only the caller understands.
+//!
+//! 1. The pass before the sort writes blocks with [`KeyedWriter`], or records that have their key in them.
+//! 2. `ranges` samples the keys, and chooses the range of each part.
+//! 3. `scatter` is the mapper. It turns keys into bytes that sort, and makes blocks for each part.
+//! 4. `sorter` is the reducer. It sorts a part in memory, or writes sorted `runs` and merges them.
+//!
+//! Each step moves only row numbers, until a `window` has enough rows to copy each column once.
+
+mod block;
+mod items;
+mod ranges;
+mod runs;
+mod scatter;
+mod sorter;
+#[cfg(test)]
+mod tests;
+mod window;
+
+use std::path::Path;
+
+pub use block::{Block, Piece};
+pub use items::Items;
+pub use window::KeyedWriter;
+
+use crate::error::{Error, Message};
+use crate::report::Context;
+use crate::runner::packed::Meaning;
+use crate::runner::{Attempt, AttemptError, Failed, Input, Reduces, Runner, RunnerJob, Session, Shape, Stage};
+
+/// Turns the caller's keys into bytes that sort as they do.
+pub trait Keying: Clone + Send + Sync + 'static {
+    /// Appends the bytes for the key of a row in a block.
+    ///
+    /// # Errors
+    /// Fails if the key cannot be sorted.
+    fn encode(&mut self, key: &[u8], sorted: &mut Vec<u8>) -> Result<(), Message>;
+
+    /// Appends the bytes for the key of a record to `sorted`, and the record for the result to `kept`.
+    ///
+    /// # Errors
+    /// Fails if the record is damaged, or its key cannot be sorted.
+    fn split(&mut self, record: &[u8], sorted: &mut Vec<u8>, kept: &mut Vec<u8>) -> Result<(), Message>;
+}
+
+/// What a sort does with rows of equal keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ties {
+    /// Keeps them in the order of the input.
+    Keep,
+    /// Also [marks](Block::marks) the first row of each key.
+    Mark,
+    /// Keeps only the first.
+    First,
+}
+
+/// The job that sorts a dataset. Its result has the input's batches without rows, and then blocks without keys.
+pub fn job(keying: impl Keying, ties: Ties) -> RunnerJob {
+    let runner = Sort { keying: keying.clone(), ties };
+    let lazy = false;
+    let mut job = RunnerJob::new(Box::new(runner), Shape::Packed, Reduces::Code, None, lazy);
+    job.reads_records = true;
+    job.writes_records = true;
+    job.rows_of_record = Some(Block::rows_of_record);
+    job.has_even_tasks = true;
+    job.parts_by_size = true;
+    job.survey = Some(Box::new(move |input, parts| ranges::survey(keying.clone(), input, parts)));
+    job
+}
+
+struct Sort<K> {
+    keying: K,
+    ties: Ties,
+}
+
+impl<K: Keying> Runner for Sort<K> {
+    fn prepare(&self, _: &Path, _: &Context<'_>) -> Result<(), Error> {
+        Ok(())
+    }
+
+    fn has(&self, stage: Stage) -> bool {
+        stage != Stage::Combine
+    }
+
+    fn attempts(&self, _: Stage) -> u32 {
+        1
+    }
+
+    fn meaning(&self) -> Meaning {
+        // The keys of the shuffle only number the blocks, so none is reported as heavy.
+        Meaning { values: |_| 0, ..Meaning::default() }
+    }
+
+    fn begin<'r>(&'r self, attempt: &Attempt<'r>) -> Result<Box<dyn Session + 'r>, AttemptError> {
+        Ok(match attempt.stage {
+            Stage::Reduce => Box::new(sorter::PartSorter::new(self.ties)),
+            _ => Box::new(scatter::Scatter::new(self.keying.clone(), attempt.task, attempt.reduces)),
+        })
+    }
+
+    fn keep(&self, _: &Attempt<'_>, _: &mut Input<'_>) -> Option<String> {
+        None
+    }
+}
+
+fn failed(what: Message) -> Failed {
+    Failed { what, words: Vec::new() }
+}

@@ -1,0 +1,94 @@
+//! Chooses the range of keys of each part from a sample, and finds the part of a key.
+
+use super::window::INPUT_BYTES;
+use super::{Block, Keying};
+use crate::error::Error;
+use crate::format::records;
+use crate::input::sample::{Extent, Records};
+use crate::input::source::InputSource;
+use crate::row::Batch;
+use crate::sort::radix::prefix_of;
+
+/// The places that are sampled for each part, and the bounds on their total.
+const PLACES_PER_PART: usize = 4;
+const MIN_PLACES: usize = 32;
+const MAX_PLACES: usize = 512;
+/// The keys that stand for each place.
+const KEYS_PER_PLACE: usize = 32;
+/// Bytes that are read at a place: the rest of one block, and the whole next one.
+const PLACE_BYTES: usize = INPUT_BYTES * 5 / 2;
+/// If most records were too long for a sample, the next one reads this many bytes, at this many places.
+const FOR_LONG_RECORDS: [(usize, usize); 2] = [(2 << 20, 32), (16 << 20, 8)];
+/// Keys are cut to this many bytes. Those that agree so far go to the same part.
+const MAX_KEY_BYTES: usize = 256;
+
+/// The first key of each part except the first. It depends only on the bytes of the input.
+pub(super) fn survey(mut keying: impl Keying, input: &dyn InputSource, parts: u32) -> Result<Vec<Vec<u8>>, Error> {
+    let parts = parts as usize;
+    let usual = (PLACE_BYTES, (PLACES_PER_PART * parts).clamp(MIN_PLACES, MAX_PLACES));
+    let mut keys = Vec::new();
+    for (bytes, places) in std::iter::once(usual).chain(FOR_LONG_RECORDS) {
+        let sample = input.sample(Extent { places, bytes, records: KEYS_PER_PLACE })?;
+        keys.extend(sample.iter().flat_map(|place| keys_at(place, &mut keying)));
+        if 2 * sample.len() >= places {
+            break;
+        }
+    }
+
+    keys.sort_unstable();
+    let first_key = |part: usize| keys.get(part * keys.len() / parts).cloned().unwrap_or_default();
+    Ok((1..parts).map(first_key).collect())
+}
+
+/// [`KEYS_PER_PLACE`] sorting keys from all over a place, or none. A mapper will report any damage.
+fn keys_at(place: &Records, keying: &mut impl Keying) -> Vec<Vec<u8>> {
+    let mut keys = Vec::new();
+    let _ = records::read(&place.bytes, |record| {
+        if Block::is_stored(record) {
+            let all_keys = Block::read_keys(record)?;
+            for n in spread_over(all_keys.len()) {
+                keying.encode(all_keys.get(n), keys.push_mut(Vec::new())).ok()?;
+            }
+        } else if !Batch::is_stored(record) {
+            keying.split(record, keys.push_mut(Vec::new()), &mut Vec::new()).ok()?;
+        }
+        Some(())
+    });
+
+    let shortened = |n: usize| keys[n].iter().copied().take(MAX_KEY_BYTES).collect();
+    spread_over(keys.len()).map(shortened).collect()
+}
+
+/// [`KEYS_PER_PLACE`] evenly spaced indexes below `len`, or none if that is 0.
+fn spread_over(len: usize) -> impl Iterator<Item = usize> {
+    let count = if len == 0 { 0 } else { KEYS_PER_PLACE };
+    (0..count).map(move |n| n * len / KEYS_PER_PLACE)
+}
+
+/// The first key of each part except the first, in ascending order.
+#[derive(Default)]
+pub(super) struct Ranges {
+    /// Each key, after a number for its first bytes. That number decides most comparisons.
+    firsts: Vec<(u64, Vec<u8>)>,
+}
+
+impl Ranges {
+    pub(super) fn new(first_keys: &[Vec<u8>]) -> Self {
+        Self { firsts: first_keys.iter().map(|key| (prefix_of(key), key.clone())).collect() }
+    }
+
+    pub(super) fn parts(&self) -> usize {
+        self.firsts.len() + 1
+    }
+
+    #[inline]
+    pub(super) fn part_of(&self, key: &[u8]) -> usize {
+        let prefix = prefix_of(key);
+        let smaller = self.firsts.partition_point(|(first, _)| *first < prefix);
+        let rest = &self.firsts[smaller..];
+        if rest.first().is_none_or(|(first, _)| *first > prefix) {
+            return smaller;
+        }
+        smaller + rest.partition_point(|(_, first)| first.as_slice() <= key)
+    }
+}

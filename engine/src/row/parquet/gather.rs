@@ -1,0 +1,163 @@
+//! Builds a batch from chosen rows of several batches.
+
+use std::ops::Range;
+
+use arrow_array::cast::AsArray as _;
+use arrow_array::{Array, ArrayRef};
+use arrow_buffer::ArrowNativeType;
+use arrow_row::Rows;
+use arrow_schema::{ArrowError, DataType, Schema};
+use arrow_select::interleave::interleave;
+
+use super::Batch;
+use super::batch::{assembled, guarded};
+use super::dictionary::rows_of;
+use super::packed::{columns_of, restored};
+
+/// The bytes that count for the offset of a cell of variable size.
+const OFFSET_BYTES: usize = 4;
+
+/// A batch that is prepared for [`Source::gather`].
+pub(crate) struct Source {
+    template: Batch,
+    kind: Vec<u8>,
+    columns: Vec<Cells>,
+    len: usize,
+}
+
+enum Cells {
+    Plain(ArrayRef),
+    /// A column whose rows may share values. Its cells are packed, so that each row takes only its own value along.
+    Packed(Rows),
+}
+
+impl Source {
+    /// Fails unless the batch [can be packed](Batch::can_be_packed), or if it has too many ordered categories.
+    pub(crate) fn new(batch: &Batch) -> Result<Self, String> {
+        batch.check_categories()?;
+        let cells_of = |array: &ArrayRef| {
+            if is_plain(array.data_type()) {
+                return Ok(Cells::Plain(array.clone()));
+            }
+            rows_of(std::slice::from_ref(array)).map(Cells::Packed)
+        };
+
+        let columns = guarded(|| batch.arrow.columns().iter().map(cells_of).collect())?;
+        Ok(Self { template: batch.template()?, kind: batch.description()?, columns, len: batch.len() })
+    }
+
+    /// Equal for two sources if they have the same columns and ordered categories.
+    pub(crate) fn kind(&self) -> &[u8] {
+        &self.kind
+    }
+
+    /// The bytes of each row. They do not depend on the other rows of the batch.
+    pub(crate) fn row_sizes(&self) -> Vec<usize> {
+        let mut sizes = vec![0; self.len];
+        let mut fixed_bytes = 0;
+        for column in &self.columns {
+            match column {
+                Cells::Packed(rows) => add(&mut sizes, rows.lengths()),
+                Cells::Plain(array) if let Some(width) = array.data_type().primitive_width() => fixed_bytes += width,
+                Cells::Plain(array) if let Some(texts) = array.as_string_opt::<i32>() => {
+                    fixed_bytes += OFFSET_BYTES;
+                    add(&mut sizes, texts.offsets().lengths());
+                }
+                Cells::Plain(array)
+                    if let Some(lists) = array.as_list_opt::<i32>()
+                        && let Some(width) = lists.value_type().primitive_width() =>
+                {
+                    fixed_bytes += OFFSET_BYTES;
+                    add(&mut sizes, lists.offsets().lengths().map(|len| len * width));
+                }
+                Cells::Plain(array) => add(&mut sizes, (0..self.len).map(|row| size_of_rows(array, row..row + 1))),
+            }
+        }
+
+        add(&mut sizes, std::iter::repeat(fixed_bytes));
+        sizes
+    }
+
+    /// The batch of these rows, each given as the index of its source and its number there. All sources must be of one
+    /// kind. An unordered dictionary gets only the values in use.
+    pub(crate) fn gather(sources: &[&Self], rows: &[(usize, usize)]) -> Result<Batch, String> {
+        let first = sources.first().ok_or("no rows were chosen")?;
+        let is_range = rows.is_sorted_by(|a, b| (a.0, a.1 + 1) == *b);
+        let column = |(n, (field, template)): (usize, (&_, &ArrayRef))| -> Result<_, ArrowError> {
+            let mut arrays = Vec::new();
+            let mut packed = Vec::new();
+            for source in sources {
+                match &source.columns[n] {
+                    Cells::Plain(array) => arrays.push(&**array),
+                    Cells::Packed(cells) => packed.push(cells),
+                }
+            }
+
+            let array = match rows.first() {
+                _ if arrays.is_empty() => {
+                    let cells = rows.iter().map(|(source, row)| packed[*source].row(*row).data());
+                    columns_of(&[template.data_type()], cells)?.remove(0)
+                }
+                Some((source, start)) if is_range => arrays[*source].slice(*start, rows.len()),
+                _ => interleave(&arrays, rows)?,
+            };
+            Ok(restored(field, template, array))
+        };
+
+        guarded(|| {
+            let columns = first.template.fields_and_arrays().map(|(field, array)| (&**field, array));
+            let (fields, arrays): (Vec<_>, Vec<_>) = columns.enumerate().map(column).collect::<Result<_, _>>()?;
+            assembled(Schema::new(fields).into(), arrays, rows.len()).map(Batch::new)
+        })
+    }
+}
+
+/// Whether each row of such a column has its own values, in buffers that are ordered by row.
+fn is_plain(data_type: &DataType) -> bool {
+    use DataType::*;
+    match data_type {
+        Null | Boolean | Utf8 | LargeUtf8 | Binary | LargeBinary => true,
+        FixedSizeBinary(len) => *len > 0,
+        List(item) | LargeList(item) | FixedSizeList(item, 1..) => is_plain(item.data_type()),
+        Struct(fields) => !fields.is_empty() && fields.iter().all(|field| is_plain(field.data_type())),
+        _ => data_type.is_primitive(),
+    }
+}
+
+fn add(sizes: &mut [usize], more: impl Iterator<Item = usize>) {
+    for (size, more) in sizes.iter_mut().zip(more) {
+        *size += more;
+    }
+}
+
+/// The bytes of some rows of a plain column.
+fn size_of_rows(array: &dyn Array, rows: Range<usize>) -> usize {
+    fn items<O: ArrowNativeType>(offsets: &[O], rows: &Range<usize>) -> Range<usize> {
+        offsets[rows.start].as_usize()..offsets[rows.end].as_usize()
+    }
+
+    let content = match array.data_type() {
+        DataType::Utf8 => items(array.as_string::<i32>().offsets(), &rows).len(),
+        DataType::LargeUtf8 => items(array.as_string::<i64>().offsets(), &rows).len(),
+        DataType::Binary => items(array.as_binary::<i32>().offsets(), &rows).len(),
+        DataType::LargeBinary => items(array.as_binary::<i64>().offsets(), &rows).len(),
+        DataType::List(_) => {
+            let lists = array.as_list::<i32>();
+            size_of_rows(lists.values(), items(lists.offsets(), &rows))
+        }
+        DataType::LargeList(_) => {
+            let lists = array.as_list::<i64>();
+            size_of_rows(lists.values(), items(lists.offsets(), &rows))
+        }
+        DataType::FixedSizeList(_, len) => {
+            let len = len.as_usize();
+            return size_of_rows(array.as_fixed_size_list().values(), rows.start * len..rows.end * len);
+        }
+        DataType::Struct(_) => {
+            return array.as_struct().columns().iter().map(|column| size_of_rows(column, rows.clone())).sum();
+        }
+        DataType::FixedSizeBinary(len) => return rows.len() * len.as_usize(),
+        data_type => return rows.len() * data_type.primitive_width().unwrap_or(1),
+    };
+    content + rows.len() * OFFSET_BYTES
+}
