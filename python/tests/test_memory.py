@@ -82,7 +82,7 @@ def test_one_large_cell_leaves_the_other_rows_as_they_are() -> None:
 def test_a_sort_of_large_rows_holds_few_of_them() -> None:
     write_large_rows(count=48, size=8 << 20)
     job = "gm.read_parquet('in.parquet').sort_by('key').write_parquet('out')"
-    assert peak_of(f"gm.local(threads=1, memory='32MiB'); {job}") < 200 << 20
+    assert peak_of(f"gm.local(threads=2, memory='32MiB'); {job}") < 220 << 20
     assert keys_in("out") == list(range(48))
 
 

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use gristmill_engine::error::{Error, Message};
 
-use gristmill_engine::mem::allocator::keep_freed_memory;
+use gristmill_engine::mem::allocator::{fit_freed_memory, keep_freed_memory};
 use gristmill_engine::registry::Entry;
 use gristmill_engine::scratch::TempFolder;
 use gristmill_engine::sync::lock;
@@ -221,6 +221,7 @@ fn run(
     let (entry, flags) = app.ok_or_else(|| Failure::Usage("a job needs an app".into()))?;
 
     let mut job = UnlistedJob::new(entry, flags)?.list()?;
+    fit_freed_memory(job.flags.options().memory);
     let notes = job.notes();
     let report = job.run(observer)?;
     let heaviest: Vec<_> = report
