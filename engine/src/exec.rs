@@ -5,6 +5,9 @@
 
 use rayon::iter::{IndexedParallelIterator, IntoParallelIterator, ParallelIterator};
 
+/// The stack of each thread. In a build without optimisation, Parquet needs almost 3 MiB for the deepest rows.
+const STACK_BYTES: usize = 4 << 20;
+
 /// Runs CPU work that is split into independent pieces, called slices. The engine starts no threads of its own for such
 /// work.
 pub trait Exec: Sync {
@@ -27,6 +30,7 @@ impl Threads {
     pub fn new(n: usize) -> std::io::Result<Self> {
         rayon::ThreadPoolBuilder::new()
             .num_threads(n.max(1))
+            .stack_size(STACK_BYTES)
             .thread_name(|i| format!("gristmill-{i}"))
             .build()
             .map(Self)
