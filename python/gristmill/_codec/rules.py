@@ -30,7 +30,8 @@ FIELDS = "fields"
 PAIRS = "pairs"
 
 # The errors of pydantic that concern only the shape of a value. The column's type decides that.
-SHAPE_ERRORS = ("_type", "missing", "extra_forbidden", "is_instance_of")
+# pydantic 2.10 calls the fields of a named tuple arguments.
+SHAPE_ERRORS = ("_type", "missing", "extra_forbidden", "is_instance_of", "_argument")
 
 
 def refusal(value: Any, reason: str) -> ValueError:
