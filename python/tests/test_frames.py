@@ -87,6 +87,9 @@ def test_distinct_takes_an_absent_field_for_none_and_compares_arrays() -> None:
     rows = gm.from_list([{"id": 1, "note": None}, {"id": 1}, {"id": 1, "note": 0}])
     assert sorted(map(repr, rows.distinct())) == ["{'id': 1, 'note': 0}", "{'id': 1, 'note': None}"]
 
+    nested = gm.from_list([{"tags": [{"a": 1, "b": None}]}, {"tags": [{"a": 1}]}])
+    assert nested.distinct().count() == 1
+
     vectors = gm.from_list([1, 2, 1]).map(lambda n: {"vector": np.full(2, n)})
     assert [vectors.distinct().count(), vectors.distinct("vector").count()] == [2, 2]
 

@@ -339,15 +339,8 @@ def next_below(x: float) -> float:
 
 
 def frozen(record: Any) -> Any:
-    """The key of a whole record. A column that is None equals an absent one, as in any table."""
-    if type(record) is not dict:
-        return frozen_value(record)
-    return frozen_value({name: cell for name, cell in record.items() if cell is not None})
-
-
-def frozen_value(record: Any) -> Any:
     """Converts a record to a hashable key that is equal for equal records, even if they contain
-    dictionaries, lists, sets or arrays.
+    dictionaries, lists, sets or arrays. A field that is None equals an absent one, as in a table.
     """
     if type(record) in PLAIN:
         return record
@@ -357,22 +350,23 @@ def frozen_value(record: Any) -> Any:
     if is_taken_apart and type(record).__module__ not in ("builtins", "collections"):
         refuse_custom_equality(type(record))
     if isinstance(record, dict):
-        return b"\0dict", frozenset((name, frozen_value(value)) for name, value in record.items())
+        fields = ((name, frozen(value)) for name, value in record.items() if value is not None)
+        return b"\0dict", frozenset(fields)
 
     if isinstance(record, (list, tuple)):
-        items = tuple(map(frozen_value, record))
+        items = tuple(map(frozen, record))
         return (b"\0list", items) if isinstance(record, list) else items
 
     if hasattr(type(record), "__dataclass_fields__"):
         name = b"\0" + type(record).__qualname__.encode()
-        return name, tuple(map(frozen_value, compared_fields(record)))
+        return name, tuple(map(frozen, compared_fields(record)))
 
     if isinstance(record, set):
         return frozenset(record)
     if isinstance(record, bytearray):
         return bytes(record)
     if is_array(record):
-        return frozen_value(built_in_equivalent(record))
+        return frozen(built_in_equivalent(record))
     return record
 
 
