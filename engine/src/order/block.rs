@@ -28,11 +28,11 @@ pub(super) enum Location {
     Row { batch: u16, row: u32 },
 }
 
-/// Rows of batches and records, in any order.
+/// A sequence of rows. Each is either a row of an Arrow batch, or a record that the sort does not interpret.
 #[derive(Default)]
 pub struct Block {
     pub(super) locations: Vec<Location>,
-    /// The numbers of the marked rows, in ascending order.
+    /// The indexes of the rows that begin a new key, in ascending order. Empty unless the sort marks keys.
     pub(super) marks: Vec<usize>,
     pub(super) keys: Items,
     pub(super) records: Items,

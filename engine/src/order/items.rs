@@ -43,7 +43,7 @@ impl Items {
         (0..self.len()).map(|n| self.get(n))
     }
 
-    /// The items must have less than 4 GiB.
+    /// Appends the list in its stored form. Its offsets have 32 bits, so the caller must refuse 4 GiB or more.
     pub(super) fn write(&self, out: &mut Vec<u8>) {
         write_len(self.len(), out);
         out.extend(self.ends.iter().flat_map(|end| (*end as u32).to_le_bytes()));

@@ -1,4 +1,4 @@
-//! Sorted runs of blocks in a temporary file.
+//! Writes sorted runs to a temporary file and reads them back, for a part that does not fit in memory.
 
 use std::io::Write as _;
 use std::ops::Range;

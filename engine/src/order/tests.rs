@@ -48,7 +48,8 @@ fn stored(rows: &[Row], stretch: usize, padding: usize) -> Vec<u8> {
         };
 
         let values: Vec<_> = rows.iter().map(value_of).collect();
-        if let Some(batch) = Batch::of_rows(&values).filter(|_| n % 3 > 0) {
+        let is_batch = n % 3 > 0;
+        if is_batch && let Some(batch) = Batch::of_rows(&values) {
             let mut keys = Items::default();
             rows.iter().for_each(|(key, _)| keys.push(key));
             writer.push(&batch, keys, &mut out).unwrap();
@@ -74,7 +75,7 @@ fn run(mut session: impl Session, input: &[u8]) -> Vec<u8> {
     out
 }
 
-/// The stored result of a sort into three parts.
+/// Sorts the input into three parts, and returns their records one after the other.
 fn sorted(input: &[u8], ties: Ties, memory: u64) -> Vec<u8> {
     let mut scatter = Scatter::new(Plain, 0, 3);
     scatter.set_first_keys(&[vec![1], vec![1; 10]]);

@@ -121,7 +121,7 @@ impl DatasetRows {
             marks = later_marks;
         }
 
-        // The marks apply to the very next batch.
+        // The interpreter applies marks to the next batch that it gets, so send all earlier rows first.
         self.flush_pairs(router, out)?;
         self.flush_packed(router, out)?;
         if !marks.is_empty() {
