@@ -69,8 +69,9 @@ const ETC: &[&str] = &[
 /// Names of interpreters' folders in `/etc`, which may have a version appended.
 const ETC_INTERPRETERS: &[&str] = &["R", "java", "perl", "php", "python"];
 
-/// Siblings of an interpreter's `bin` folder that the interpreter may need.
-const BIN_SIBLINGS: &[&str] = &["conf", "etc", "include", "lib", "lib64", "libexec", "pyvenv.cfg", "release", "ssl"];
+/// Siblings of an interpreter's `bin` folder that the interpreter may need. Conda's Python has its own time zones.
+const BIN_SIBLINGS: &[&str] =
+    &["conf", "etc", "include", "lib", "lib64", "libexec", "pyvenv.cfg", "release", "share/zoneinfo", "ssl"];
 /// Another sibling of `bin`. It is excluded below the home folder, where `share` holds the user's data.
 const SHARE: &str = "share";
 
@@ -242,7 +243,7 @@ mod tests {
             "home/.env/shims",
             "home/.env/versions",
             "home/etc",
-            "home/share",
+            "home/share/zoneinfo",
             "tool/bin",
             "tool/lib",
             "other",
@@ -260,7 +261,16 @@ mod tests {
         };
         let words = ["python3".to_string(), at("other/map.py"), at("home"), "relative/../../x".into()];
         let all = needed(&words, variable);
-        let expected = ["home/.env", "home/.env/shims", "home/bin", "libs", "other/map.py", "tool/bin", "tool/lib"];
+        let expected = [
+            "home/.env",
+            "home/.env/shims",
+            "home/bin",
+            "home/share/zoneinfo",
+            "libs",
+            "other/map.py",
+            "tool/bin",
+            "tool/lib",
+        ];
         let all: Vec<&PathBuf> = all.iter().filter(|path| path.starts_with(&root)).collect();
         assert_eq!(all, expected.map(|path| root.join(path)).iter().collect::<Vec<_>>());
         assert!(
