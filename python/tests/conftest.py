@@ -25,7 +25,7 @@ PROGRAM = os.environ["GRISTMILL_PROGRAM"]
 # Longest wait for anything that must happen, in seconds.
 PATIENCE = 120
 PLACES = ["local", "in_process", "cluster"]
-# Chooses the shares of tests and cases that a run has. CI draws a new one each time.
+# Chooses the shares of tests and cases that a run has. CI has a new one each day.
 SEED = int(os.environ.get("GRISTMILL_SEED", 0))
 # The share of each test's cases that --quick runs.
 QUICK_SHARE = 0.1

@@ -1,4 +1,4 @@
-//! Slow tests run only a subset of their cases. CI picks a new `GRISTMILL_SEED` each time, and its full run sets
+//! Slow tests run only a subset of their cases. CI has a new `GRISTMILL_SEED` each day, and its full run sets
 //! `GRISTMILL_ALL_CASES`.
 
 /// The seed that selects which cases run.
