@@ -290,3 +290,29 @@ def test_images_of_different_sizes_keep_their_shapes() -> None:
     assert described.to_arrow()["form"].to_pylist() == ["uint8 (2, 2, 3)", "none", "uint8 (3, 2, 3)"]
     assert images.map_batches(dict, format="numpy").to_arrow().to_pydict() == images.to_arrow().to_pydict()
     assert described.map(lambda row: getattr(row["image"], "shape", None)).collect() == [(2, 2, 3), None, (3, 2, 3)]
+
+
+@pytest.mark.parametrize(
+    "type_, whole, incomplete",
+    [
+        (pa.list_(pa.int8(), 2), [100, 1], [2, None]),
+        (pa.list_(pa.list_(pa.uint8(), 1), 2), [[200], [1]], [[2], [None]]),
+        (pa.list_(pa.int8()), [100, 1], [None]),
+        (pa.large_list(pa.float32()), [0.1], [None]),
+        (pa.list_(pa.list_(pa.int16())), [[30_000], [1]], [[2], [None, 3]]),
+        (pa.struct({"items": pa.list_(pa.int8())}), {"items": [100]}, {"items": [None]}),
+    ],
+    ids=str,
+)
+@pytest.mark.all_cases
+def test_a_missing_item_does_not_change_the_arrays_of_other_rows(type_: pa.DataType, whole: object, incomplete: object) -> None:
+    def doubled(batch: dict[str, Any]) -> list[str]:
+        cell = batch["cell"][0]
+        return [repr(2 * (cell["items"] if type(cell) is dict else cell))]
+
+    def rows(*cells: object) -> gm.Dataset[Any]:
+        return gm.from_list(pa.table({"cell": pa.array(cells, type_)}), parts=1)
+
+    mixed = rows(whole, incomplete, None, whole)
+    assert mixed.map_batches(doubled, format="numpy").collect() == rows(whole).map_batches(doubled, format="numpy").collect()
+    assert mixed.map_batches(lambda batch: batch, format="numpy").to_arrow().equals(mixed.to_arrow())

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Iterable
 
 from gristmill._codec import arrow, libraries
 from gristmill._codec.cells import is_array
+from gristmill._codec.numpy_columns import as_arrays
 from gristmill._codec.tables import Unsettled, Whole
 from gristmill._codec.types import is_uuid
 
@@ -67,7 +68,7 @@ def restore_arrays(names: list[str], result: Any) -> Any:
         return result
 
     lists = [field.name for field in table.batch.schema if "list" in arrow.name_of(field.type)]
-    columns = libraries.as_arrays(table.batch.select([name for name in names if name in lists]))
+    columns = as_arrays(table.batch.select([name for name in names if name in lists]))
     cells = {name: list(column) for name, column in columns.items()}
     return result._replace(table=Unsettled(table.batch, {**table.cells, **cells}))
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Iterator, NamedTuple
 
-from gristmill._codec import arrow, libraries
+from gristmill._codec import arrow, libraries, numpy_columns
 from gristmill._codec.nearest import as_rows
 from gristmill._codec.tables import as_arrow, as_dicts, as_frame
 
@@ -82,7 +82,7 @@ def formatted(batch: Any, format_: str) -> Any:
     if format_ == "polars":
         return libraries.as_polars(batch)
     if format_ == "numpy":
-        return libraries.as_arrays(batch)
+        return numpy_columns.as_arrays(batch)
     return batch
 
 

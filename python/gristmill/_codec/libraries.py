@@ -34,6 +34,7 @@ from gristmill._codec.nearest import (
     with_plain_dates,
     with_short_decimals,
 )
+from gristmill._codec.numpy_columns import is_narrow_integer
 from gristmill._codec.series import cells_of, is_pandas_array, is_series
 from gristmill._codec.tables import Unsettled, distinct_names, is_table, records_of
 from gristmill._codec.types import NUMPY_TIME_KINDS
@@ -678,102 +679,6 @@ def in_dictionary(column: pa.Array, like: pa.Array) -> pa.Array:
     return pyarrow.DictionaryArray.from_arrays(
         indices.cast(like.type.index_type), like.dictionary, ordered=like.type.ordered
     )
-
-
-def as_arrays(batch: pa.RecordBatch) -> dict[str, np.ndarray]:
-    """Converts a batch to NumPy arrays.
-
-    Fixed-size lists become an extra dimension. Values that NumPy would alter, such as integers in a
-    column with nulls, stay objects.
-    """
-    import numpy
-
-    def array(column: pa.Array) -> np.ndarray:
-        if tensors.is_tensor(column.type):
-            column = tensors.as_lists(column)
-
-        name = name_of(column.type)
-        if name == "fixed_size_list" and not column.null_count:
-            inner = array(column.flatten())
-            return inner.reshape(len(column), column.type.list_size, *inner.shape[1:])
-
-        if name == "dictionary":
-            return array(column.dictionary_decode())
-
-        if column.type.num_fields:
-            is_changed = any(map(is_changed_by_numpy, parts_of(column)))
-        else:
-            is_changed = name in ("int", "uint") and column.null_count > 0
-        if is_changed or has_nanoseconds(column.type):
-            objects = numpy.empty(len(column), object)
-            for n, value in enumerate(as_list(column)):
-                objects[n] = value
-            return objects
-
-        converted = column.to_numpy(zero_copy_only=False, writable=True)
-        if has_matrices(column.type):
-            for n, cell in enumerate(converted):
-                converted[n] = stacked(cell)
-        return converted
-
-    names = distinct_names(batch.schema.names)
-    columns = (with_wide_integers(with_plain_dates(column)) for column in batch.columns)
-    return dict(zip(names, map(array, columns)))
-
-
-def with_wide_integers(column: pa.Array) -> pa.Array:
-    """Casts a column of narrow integers to int64.
-
-    Beside a missing value they are Python's integers. NumPy would let them wrap in other batches.
-    """
-    return column.cast("int64") if is_narrow_integer(column.type) else column
-
-
-def is_narrow_integer(type_: pa.DataType) -> bool:
-    if name_of(type_) == "dictionary":
-        type_ = type_.value_type
-    return name_of(type_) in ("int", "uint") and type_.bit_width < 64
-
-
-def has_matrices(type_: pa.DataType) -> bool:
-    """Whether a type is a list of lists of numbers or booleans, at any depth."""
-    *lists, item = map(name_of, types_in(type_))
-    are_lists = len(lists) > 1 and all("list" in name for name in lists)
-    return are_lists and item in ("bool", "int", "uint", "halffloat", "float", "double")
-
-
-def stacked(cell: np.ndarray | None) -> np.ndarray | None:
-    """Makes one array of nested arrays, if they have equal shapes, as the rows of an image do."""
-    import numpy
-
-    if cell is None or cell.dtype != object:
-        return cell
-
-    rows = list(map(stacked, cell))
-    arrays = [row for row in rows if row is not None and row.dtype != object]
-    shapes = {array.shape for array in arrays}
-    if len(arrays) < len(rows) or len(shapes) != 1:
-        return cell
-    return numpy.stack(arrays)
-
-
-def parts_of(column: pa.Array) -> list[pa.Array]:
-    """The arrays of a nested column's fields or items."""
-    name = name_of(column.type)
-    if name == "map":
-        return [column.keys, column.items]
-    if name == "struct":
-        return list(column.flatten())
-    return [column.flatten()]
-
-
-def is_changed_by_numpy(part: pa.Array) -> bool:
-    if part.type.num_fields:
-        return any(map(is_changed_by_numpy, parts_of(part)))
-    name = name_of(part.type)
-    if name in ("timestamp", "duration", "string_view", "binary_view", "fixed_size_binary"):
-        return True
-    return part.null_count > 0 and name in ("int", "uint", "float", "double", "halffloat")
 
 
 def as_pandas(
