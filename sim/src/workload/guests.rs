@@ -11,6 +11,7 @@ use gristmill_proto::v1 as api;
 use super::expect::As::{self, Me, ServiceAccount, Token};
 use super::expect::{Checked, expect_same};
 use super::requests::{Master, guard};
+use super::session::Failed;
 use super::{User, administrator, password_of};
 use crate::causes::Cause;
 use crate::marks::uses::CALLS;
@@ -88,6 +89,12 @@ impl User {
             self.expect_audit("Users/SetPolicy", &format!("registration={registration}"));
             let policy = self.granted(&Me, api::PolicyRequest {}).await?;
             let answer = self.attempt(&Me, request.clone()).await?;
+            // Registrations are limited, and those count too that are repeated because the store is away.
+            if let Err((Limit, why)) = &answer
+                && self.users.cluster.causes.touch_now(&[Cause::Store])
+            {
+                return Err(Failed::Never(Limit, why.clone()));
+            }
             if self.is_undisturbed() {
                 expect_same!(self, (policy.registration, answer.is_ok()), (registration, registration));
             }
