@@ -79,3 +79,11 @@ def test_a_later_sample_does_not_depend_on_threads_or_memory(operation: str) -> 
         wanted = sampled.collect()
     with gm.local(threads=3):
         assert sampled.collect() == wanted
+
+
+def test_distinct_tells_apart_long_keys_that_differ_only_at_their_end() -> None:
+    texts = ["x" * length + end for length in (*range(85, 100), 5000) for end in "ab"]
+    rows = [{"text": text, "n": n} for n, text in enumerate(texts * 3)]
+    # The keys of a table and those of Python's rows must meet.
+    both = gm.from_list(pa.Table.from_pylist(rows[:50])).union(gm.from_list(rows[50:]))
+    assert sorted(both.distinct("text"), key=lambda row: row["n"]) == rows[: len(texts)]

@@ -1,11 +1,12 @@
 //! A block: consecutive rows of a sort, as one record of a dataset.
 //!
 //! ```text
-//! block: 'B' | number of rows u32 | a tag u16 for each row | keys | records | (length u32, a stream of Arrow)*
+//! block: 'B' | number of rows u32 | a tag u16 for each row | sample | keys | records | (length u32, a stream of Arrow)*
 //! tag:   0 for the next record, or n for the next row of batch n; plus 0x8000 if the row is marked
 //! ```
 //!
-//! Keys and records are [`Items`]. There is a key for each row, or for none. Rows with the same columns share a batch.
+//! The sample, the keys and the records are [`Items`]. There is a key for each row, or for none. Rows with the same
+//! columns share a batch.
 
 use std::ops::Range;
 
@@ -34,6 +35,7 @@ pub struct Block {
     pub(super) locations: Vec<Location>,
     /// The indexes of the rows that begin a new key, in ascending order. Empty unless the sort marks keys.
     pub(super) marks: Vec<usize>,
+    pub(super) sample: Items,
     pub(super) keys: Items,
     pub(super) records: Items,
     pub(super) batches: Vec<Batch>,
@@ -65,7 +67,8 @@ impl Block {
     /// Fails if it is damaged.
     pub fn read(record: &[u8]) -> Result<Self, String> {
         let mut rest = record;
-        let (tags, keys) = Self::read_head(&mut rest).ok_or(DAMAGED)?;
+        let (tags, sample) = Self::read_head(&mut rest).ok_or(DAMAGED)?;
+        let keys = Items::read(&mut rest).ok_or(DAMAGED)?;
         let records = Items::read(&mut rest).ok_or(DAMAGED)?;
         let mut batches = Vec::new();
         while !rest.is_empty() {
@@ -73,18 +76,25 @@ impl Block {
             batches.push(Batch::read_arrow(stream.as_flattened())?);
         }
 
-        let mut block = Self { keys, records, batches, ..Self::default() };
+        let mut block = Self { sample, keys, records, batches, ..Self::default() };
         block.locate(tags).ok_or(DAMAGED)?;
         Ok(block)
     }
 
     /// Decodes only the keys of a block. `None` if it is damaged.
     pub(super) fn read_keys(mut record: &[u8]) -> Option<Items> {
-        let (_, keys) = Self::read_head(&mut record)?;
-        Some(keys)
+        Self::read_head(&mut record)?;
+        Items::read(&mut record)
     }
 
-    /// Takes the tags and the keys from the start of a block.
+    /// Decodes only the sample of a block: some keys from all over the rows that were sorted together with its own.
+    /// `None` if it is damaged.
+    pub(super) fn read_sample(mut record: &[u8]) -> Option<Items> {
+        let (_, sample) = Self::read_head(&mut record)?;
+        Some(sample)
+    }
+
+    /// Takes the tags and the sample from the start of a block.
     fn read_head<'r>(rest: &mut &'r [u8]) -> Option<(&'r [[u8; 2]], Items)> {
         *rest = rest.strip_prefix(&[FIRST_BYTE])?;
         Some((read_numbers(rest)?, Items::read(rest)?))
@@ -125,6 +135,7 @@ impl Block {
         out.push(FIRST_BYTE);
         write_len(tags.len(), out);
         out.extend(tags.into_iter().flat_map(u16::to_le_bytes));
+        self.sample.write(out);
         self.keys.write(out);
         self.records.write(out);
         for batch in &self.batches {
@@ -216,5 +227,5 @@ fn own_rows(batch: &Batch, rows: Range<usize>) -> Result<Batch, String> {
     }
 
     let all_rows: Vec<_> = (0..slice.len()).map(|row| (0, row)).collect();
-    Source::gather(&[&Source::new(&slice)?], &all_rows)
+    Source::gather(&[&Source::new(&slice)?], &all_rows)?.batch()
 }

@@ -18,7 +18,7 @@ impl Items {
     }
 
     /// Adds the bytes that `append` appends, as one item.
-    pub(super) fn push_with<T>(&mut self, append: impl FnOnce(&mut Vec<u8>) -> T) -> T {
+    pub fn push_with<T>(&mut self, append: impl FnOnce(&mut Vec<u8>) -> T) -> T {
         let result = append(&mut self.bytes);
         self.ends.push(self.bytes.len());
         result

@@ -2,14 +2,15 @@
 //!
 //! Rows travel in [`Block`]s. A row belongs to a batch, or is a record that only the caller understands.
 //!
-//! 1. The pass before the sort writes blocks with [`KeyedWriter`], or records that have their key in them.
+//! 1. The pass before the sort writes sorted stretches of blocks with [`KeyedWriter`], or records that have their key in them.
 //! 2. `ranges` samples the keys, and chooses the range of each part.
-//! 3. `scatter` is the mapper. It turns keys into bytes that sort, and makes blocks for each part.
+//! 3. `scatter` is the mapper. It passes on each block that belongs to one part, and divides the other rows.
 //! 4. `sorter` is the reducer. It sorts a part in memory, or writes sorted `runs` and merges them.
 //!
 //! Each step moves only row numbers, until a `window` has enough rows to copy each column once.
 
 mod block;
+mod entries;
 mod items;
 mod ranges;
 mod runs;
@@ -18,26 +19,21 @@ mod sorter;
 #[cfg(test)]
 mod tests;
 mod window;
+mod writer;
 
 use std::path::Path;
 
 pub use block::{Block, Piece};
 pub use items::Items;
-pub use window::KeyedWriter;
+pub use writer::KeyedWriter;
 
 use crate::error::{Error, Message};
 use crate::report::Context;
 use crate::runner::packed::Meaning;
 use crate::runner::{Attempt, AttemptError, Failed, Input, Reduces, Runner, RunnerJob, Session, Shape, Stage};
 
-/// Turns the caller's keys into bytes that sort as they do.
+/// Turns the keys of the caller's records into bytes that sort as they do.
 pub trait Keying: Clone + Send + Sync + 'static {
-    /// Appends the bytes for the key of a row in a block.
-    ///
-    /// # Errors
-    /// Fails if the key cannot be sorted.
-    fn encode(&mut self, key: &[u8], sorted: &mut Vec<u8>) -> Result<(), Message>;
-
     /// Appends the bytes for the key of a record to `sorted`, and the record for the result to `kept`.
     ///
     /// # Errors
@@ -66,6 +62,7 @@ pub fn job(keying: impl Keying, ties: Ties) -> RunnerJob {
     job.rows_of_record = Some(Block::rows_of_record);
     job.has_even_tasks = true;
     job.parts_by_size = true;
+    job.may_reduce_early = true;
     job.survey = Some(Box::new(move |input, parts| ranges::survey(keying.clone(), input, parts)));
     job
 }

@@ -1,7 +1,7 @@
 //! Chooses the range of keys of each part from a sample, and finds the part of a key.
 
-use super::window::INPUT_BYTES;
-use super::{Block, Keying};
+use super::writer::INPUT_BYTES;
+use super::{Block, Items, Keying};
 use crate::error::Error;
 use crate::format::records;
 use crate::input::sample::{Extent, Records};
@@ -14,7 +14,7 @@ const PLACES_PER_PART: usize = 4;
 const MIN_PLACES: usize = 32;
 const MAX_PLACES: usize = 512;
 /// The keys that stand for each place.
-const KEYS_PER_PLACE: usize = 32;
+pub(super) const KEYS_PER_PLACE: usize = 32;
 /// Bytes that are read at a place: the rest of one block, and the whole next one.
 const PLACE_BYTES: usize = INPUT_BYTES * 5 / 2;
 /// If most records were too long for a sample, the next one reads this many bytes, at this many places.
@@ -45,18 +45,20 @@ fn keys_at(place: &Records, keying: &mut impl Keying) -> Vec<Vec<u8>> {
     let mut keys = Vec::new();
     let _ = records::read(&place.bytes, |record| {
         if Block::is_stored(record) {
-            let all_keys = Block::read_keys(record)?;
-            for n in spread_over(all_keys.len()) {
-                keying.encode(all_keys.get(n), keys.push_mut(Vec::new())).ok()?;
-            }
+            let sample = Block::read_sample(record)?;
+            keys.extend(spread_over(sample.len()).map(|n| sample.get(n).to_vec()));
         } else if !Batch::is_stored(record) {
             keying.split(record, keys.push_mut(Vec::new()), &mut Vec::new()).ok()?;
         }
         Some(())
     });
 
-    let shortened = |n: usize| keys[n].iter().copied().take(MAX_KEY_BYTES).collect();
-    spread_over(keys.len()).map(shortened).collect()
+    spread_over(keys.len()).map(|n| shortened(&keys[n]).to_vec()).collect()
+}
+
+/// The bytes of a key that decide its part.
+pub(super) fn shortened(key: &[u8]) -> &[u8] {
+    &key[..key.len().min(MAX_KEY_BYTES)]
 }
 
 /// [`KEYS_PER_PLACE`] evenly spaced indexes below `len`, or none if that is 0.
@@ -79,6 +81,13 @@ impl Ranges {
 
     pub(super) fn parts(&self) -> usize {
         self.firsts.len() + 1
+    }
+
+    /// The part of these keys, if all have the same.
+    pub(super) fn only_part_of(&self, keys: &Items) -> Option<usize> {
+        let part = self.part_of(keys.iter().min()?);
+        let last_part = self.part_of(keys.iter().max()?);
+        (part == last_part).then_some(part)
     }
 
     #[inline]

@@ -4,7 +4,6 @@
 //! of the record within the task, so that a reducer gets its rows in the order of the input.
 
 use super::block::{Block, Location};
-use super::items::Items;
 use super::ranges::Ranges;
 use super::window::{Held, Keys, Window};
 use super::{Keying, failed};
@@ -20,6 +19,8 @@ const MIN_HELD: usize = 2 << 20;
 const MAX_HELD: usize = 16 << 20;
 /// Bytes at which the rows of one part are written early.
 const BLOCK_BYTES: usize = 512 << 10;
+/// A block of one part is passed on as it is, if it has this many bytes. Smaller ones are joined.
+const MIN_WHOLE_BYTES: usize = 32 << 10;
 /// Bytes of records that are collected before they are divided.
 const RECORD_BYTES: usize = 64 << 10;
 
@@ -57,16 +58,13 @@ impl<K: Keying> Scatter<K> {
             self.write(0, record, out);
             return Ok(());
         }
+        if self.ranges.parts() != self.windows.len() {
+            return Err("the ranges of its keys do not match its parts".into());
+        }
 
         if Block::is_stored(record) {
             self.divide_collected(out)?;
-            let mut block = Block::read(record)?;
-            let mut keys = Items::default();
-            for key in block.keys.iter() {
-                keys.push_with(|sorted| self.keying.encode(key, sorted))?;
-            }
-            block.keys = keys;
-            return self.divide(block, out);
+            return self.add_block(record, out);
         }
 
         let Block { locations, keys, records, .. } = &mut self.collected;
@@ -78,6 +76,18 @@ impl<K: Keying> Scatter<K> {
         Ok(())
     }
 
+    fn add_block(&mut self, record: &[u8], out: &mut Vec<u8>) -> Result<(), Message> {
+        let keys = Block::read_keys(record).ok_or(DAMAGED)?;
+        match self.ranges.only_part_of(&keys) {
+            Some(part) if record.len() >= MIN_WHOLE_BYTES => {
+                self.flush(part, out)?;
+                self.write(part, record, out);
+                Ok(())
+            }
+            _ => self.divide(Block::read(record)?, out),
+        }
+    }
+
     fn divide_collected(&mut self, out: &mut Vec<u8>) -> Result<(), Message> {
         let block = std::mem::take(&mut self.collected);
         if block.row_count() == 0 { Ok(()) } else { self.divide(block, out) }
@@ -85,10 +95,6 @@ impl<K: Keying> Scatter<K> {
 
     fn divide(&mut self, block: Block, out: &mut Vec<u8>) -> Result<(), Message> {
         let parts = self.windows.len();
-        if self.ranges.parts() != parts {
-            return Err("the ranges of its keys do not match its parts".into());
-        }
-
         let held = Held::new(block)?;
         let lane = 0;
         for row in 0..held.len() {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::block::Block;
+use super::entries::{self, Entry};
 use super::runs::{RunReader, RunWriter, Runs};
 use super::window::{Held, Keys, Window};
 use super::{Ties, failed};
@@ -13,7 +14,6 @@ use crate::mem::digest::Digest;
 use crate::row::Batch;
 use crate::runner::{Counters, Failed, Session, packed};
 use crate::scratch::Scratch;
-use crate::sort::radix::{Prefixed, Sorter, prefix_of};
 use crate::spill::merge::Merge;
 
 /// Bounds on the bytes of rows that are sorted at once.
@@ -22,23 +22,6 @@ const MAX_MEMORY: u64 = 1 << 30;
 /// Bytes of a block in the result, and in a run.
 const RESULT_BYTES: usize = 1 << 20;
 const RUN_BYTES: usize = 128 << 10;
-
-#[derive(Clone, Copy)]
-struct Entry {
-    prefix: u64,
-    block: u32,
-    row: u32,
-}
-
-impl Prefixed for Entry {
-    fn prefix(&self) -> u64 {
-        self.prefix
-    }
-
-    fn set_prefix(&mut self, prefix: u64) {
-        self.prefix = prefix;
-    }
-}
 
 /// A row's [lane](Window::push), its block, and its number there.
 type SortedRow<'s> = (usize, &'s Arc<Held>, usize);
@@ -51,25 +34,12 @@ enum Sorted {
 
 impl Sorted {
     fn of(blocks: Vec<Arc<Held>>) -> Self {
-        let keys = || blocks.iter().flat_map(|block| (0..block.len()).map(|row| block.key(row)));
-        let shared = keys().reduce(|shared, key| {
-            let len = shared.iter().zip(key).take_while(|(a, b)| a == b).count();
-            &shared[..len]
-        });
-        let shared_len = shared.map_or(0, <[u8]>::len);
-
         let mut entries = Vec::with_capacity(blocks.iter().map(|block| block.len()).sum());
-        for (number, block) in (0..).zip(&blocks) {
-            for row in 0..block.len() {
-                let prefix = prefix_of(&block.key(row)[shared_len..]);
-                entries.push(Entry { prefix, block: number, row: row as u32 });
-            }
+        for (number, block) in blocks.iter().enumerate() {
+            entries.extend((0..block.len()).map(|row| Entry::new(number, row)));
         }
 
-        let key_of = |entry: &Entry| std::ptr::from_ref(blocks[entry.block as usize].key(entry.row as usize));
-        let mut sorter = Sorter::default();
-        let sorted = sorter.sort(&[&entries], &key_of, shared_len);
-        entries.copy_from_slice(sorted);
+        entries::sort(&mut entries, &blocks);
         Self::InMemory(blocks, entries.into_iter())
     }
 
@@ -77,8 +47,8 @@ impl Sorted {
     fn next(&mut self) -> Result<Option<SortedRow<'_>>, Message> {
         match self {
             Self::InMemory(blocks, entries) => {
-                let Some(Entry { block, row, .. }) = entries.next() else { return Ok(None) };
-                Ok(Some((block as usize, &blocks[block as usize], row as usize)))
+                let Some(entry) = entries.next() else { return Ok(None) };
+                Ok(Some((entry.block(), &blocks[entry.block()], entry.row())))
             }
             Self::Merged(merge) => {
                 merge.advance()?;

@@ -22,11 +22,6 @@ type Row = (Vec<u8>, u32);
 struct Plain;
 
 impl Keying for Plain {
-    fn encode(&mut self, key: &[u8], sorted: &mut Vec<u8>) -> Result<(), Message> {
-        sorted.extend_from_slice(key);
-        Ok(())
-    }
-
     fn split(&mut self, record: &[u8], sorted: &mut Vec<u8>, kept: &mut Vec<u8>) -> Result<(), Message> {
         let padding = u32::from_le_bytes(record[5..9].try_into().unwrap()) as usize;
         sorted.extend_from_slice(&record[9 + padding..]);
@@ -137,6 +132,49 @@ fn merges_of_several_rounds_give_the_blocks_of_a_sort_in_memory() {
         assert_eq!(numbers_in(&result), expected(&rows, ties));
         assert!(result == sorted(&input, ties, u64::MAX), "{ties:?}");
     }
+}
+
+/// Stores 5,000 rows of 4 KB, which the writer sorts in two stretches. Each batch has `batch_rows` rows.
+#[cfg(feature = "parquet")]
+fn stored_as_batches(batch_rows: usize) -> (Vec<Row>, Vec<u8>) {
+    let rows: Vec<Row> = (0..5000).map(|n| (vec![(n % 3) as u8, (n * 7 % 11) as u8], n)).collect();
+    let padding = [0; 4000];
+    let value_of = |(_, number): &Row| {
+        let number = (b"number".into(), Value::Int((*number).into()));
+        Value::Struct(vec![number, (b"padding".into(), Value::Bytes(padding[..].into()))])
+    };
+
+    let mut out = Vec::new();
+    let mut writer = KeyedWriter::default();
+    for rows in rows.chunks(batch_rows) {
+        let values: Vec<_> = rows.iter().map(value_of).collect();
+        let mut keys = Items::default();
+        rows.iter().for_each(|(key, _)| keys.push(key));
+        writer.push(&Batch::of_rows(&values).unwrap(), keys, &mut out).unwrap();
+    }
+    writer.flush(&mut out).unwrap();
+    (rows, out)
+}
+
+#[test]
+#[cfg(feature = "parquet")]
+fn blocks_that_are_passed_on_whole_keep_the_order_of_equal_keys() {
+    let (rows, input) = stored_as_batches(5000);
+    assert!(input == stored_as_batches(7).1, "the blocks depend on the batches");
+    assert_eq!(numbers_in(&sorted(&input, Ties::Mark, u64::MAX)), expected(&rows, Ties::Mark));
+}
+
+#[test]
+#[cfg(feature = "parquet")]
+fn the_sample_of_a_sorted_block_has_keys_of_all_ranges() {
+    let (_, input) = stored_as_batches(5000);
+    let mut first_bytes = std::collections::BTreeSet::new();
+    records::read(records::first(&input), |record| {
+        assert!(Block::read_keys(record)?.iter().all(|key| key[0] == 0));
+        first_bytes.extend(Block::read_sample(record)?.iter().map(|key| key[0]));
+        Some(())
+    });
+    assert_eq!(first_bytes, [0, 1, 2].into());
 }
 
 proptest! {

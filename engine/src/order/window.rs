@@ -5,12 +5,9 @@ use std::sync::Arc;
 
 use super::block::{Block, Location, MAX_ROWS};
 use super::items::Items;
-use crate::format::records::{self, DAMAGED};
-use crate::row::Batch;
+use crate::format::records::DAMAGED;
 use crate::row::parquet::Source;
 
-/// Bytes of a block in the input of a sort. The survey reads whole blocks, so they are small.
-pub(super) const INPUT_BYTES: usize = 128 << 10;
 /// Bytes for the tag of a row, and the end of its key.
 const ROW_OVERHEAD: usize = 6;
 /// Bytes of memory for holding and sorting a row, besides its cells and its key.
@@ -39,7 +36,11 @@ impl Held {
             return Err(DAMAGED.into());
         }
 
-        let sources = batches.iter().map(Source::new).collect::<Result<Vec<_>, _>>()?;
+        let sources = batches.iter().map(Source::new).collect::<Result<_, _>>()?;
+        Ok(Self::of_sources(locations, keys, records, sources))
+    }
+
+    fn of_sources(locations: Vec<Location>, keys: Items, records: Items, sources: Vec<Source>) -> Arc<Self> {
         let row_sizes: Vec<_> = sources.iter().map(Source::row_sizes).collect();
         let size_of = |(location, key): (&Location, &[u8])| {
             let content = match *location {
@@ -51,7 +52,7 @@ impl Held {
 
         let sizes = locations.iter().zip(keys.iter()).map(size_of).collect();
         let schema_bytes = SCHEMA_FACTOR * sources.iter().map(|source| source.kind().len()).max().unwrap_or(0);
-        Ok(Arc::new(Self { locations, keys, records, sources, sizes, schema_bytes }))
+        Arc::new(Self { locations, keys, records, sources, sizes, schema_bytes })
     }
 
     pub(super) fn len(&self) -> usize {
@@ -63,10 +64,21 @@ impl Held {
         self.keys.get(row)
     }
 
+    /// Whether its batches have the same columns as those of another block.
+    pub(super) fn has_kinds_of(&self, other: &Self) -> bool {
+        self.sources.iter().map(Source::kind).eq(other.sources.iter().map(Source::kind))
+    }
+
+    /// The bytes of memory that a row needs.
+    #[inline]
+    pub(super) fn row_memory(&self, row: usize) -> usize {
+        self.sizes[row] + HELD_ROW_OVERHEAD
+    }
+
     /// The bytes of memory that it needs.
     pub(super) fn memory(&self) -> usize {
-        let rows: usize = self.sizes.iter().sum();
-        rows + self.len() * HELD_ROW_OVERHEAD + self.sources.len() * self.schema_bytes
+        let rows: usize = (0..self.len()).map(|row| self.row_memory(row)).sum();
+        rows + self.sources.len() * self.schema_bytes
     }
 }
 
@@ -86,6 +98,7 @@ pub(super) struct Window {
     /// Each row's index in `blocks`, and its number there.
     rows: Vec<(u32, u32)>,
     marks: Vec<usize>,
+    sample: Items,
     bytes: usize,
     schema_bytes: usize,
 }
@@ -122,6 +135,11 @@ impl Window {
         self.marks.push(self.rows.len());
     }
 
+    /// Gives the next block its [sample](Block::read_sample).
+    pub(super) fn set_sample(&mut self, sample: Items) {
+        self.sample = sample;
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
@@ -134,8 +152,10 @@ impl Window {
 
     /// Takes its rows, and returns them as a stored block.
     pub(super) fn take(&mut self, keys: Keys) -> Result<Vec<u8>, String> {
-        let mut block = self.block(keys)?;
+        let (mut block, sources) = self.gather(keys)?;
+        block.batches = sources.iter().map(Source::batch).collect::<Result<_, _>>()?;
         block.marks = std::mem::take(&mut self.marks);
+        block.sample = std::mem::take(&mut self.sample);
         let mut stored = Vec::with_capacity(self.bytes + self.bytes / 8 + 2 * self.schema_bytes);
         self.blocks.clear();
         self.rows.clear();
@@ -146,7 +166,14 @@ impl Window {
         Ok(stored)
     }
 
-    fn block(&self, keys: Keys) -> Result<Block, String> {
+    /// Copies its rows into one block in memory.
+    pub(super) fn into_held(self) -> Result<Arc<Held>, String> {
+        let (Block { locations, keys, records, .. }, sources) = self.gather(Keys::Keep)?;
+        Ok(Held::of_sources(locations, keys, records, sources))
+    }
+
+    /// Copies its rows into a block without batches, and a source for each of those.
+    fn gather(&self, keys: Keys) -> Result<(Block, Vec<Source>), String> {
         let mut block = Block { locations: Vec::with_capacity(self.rows.len()), ..Block::default() };
         let mut kinds: Vec<Kind<'_>> = Vec::new();
         let mut kind_numbers = BTreeMap::new();
@@ -181,48 +208,7 @@ impl Window {
             }
         }
 
-        for kind in kinds {
-            block.batches.push(Source::gather(&kind.sources, &kind.rows)?);
-        }
-        Ok(block)
-    }
-}
-
-/// Writes batches as the input of a sort. Its blocks do not depend on how the rows were divided into batches.
-#[derive(Default)]
-pub struct KeyedWriter {
-    window: Window,
-}
-
-impl KeyedWriter {
-    /// Adds rows with a key for each, and appends the records that are complete. The batch's metadata is dropped.
-    ///
-    /// # Errors
-    /// Fails unless the batch [can be packed](Batch::can_be_packed), or if it has too many ordered categories.
-    pub fn push(&mut self, batch: &Batch, keys: Items, out: &mut Vec<u8>) -> Result<(), String> {
-        batch.check_depth()?;
-        let locations = (0..batch.len() as u32).map(|row| Location::Row { batch: 0, row }).collect();
-        let held = Held::new(Block { locations, keys, batches: vec![batch.without_metadata()], ..Block::default() })?;
-
-        let lane = 0;
-        for row in 0..held.len() {
-            self.window.push(lane, &held, row);
-            if self.window.is_full(INPUT_BYTES) {
-                self.flush(out)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Appends the remaining rows. Call it before any other record with a key is written, and at the end.
-    ///
-    /// # Errors
-    /// Fails if a row is too large.
-    #[inline]
-    pub fn flush(&mut self, out: &mut Vec<u8>) -> Result<(), String> {
-        if !self.window.is_empty() {
-            records::write(&self.window.take(Keys::Keep)?, out);
-        }
-        Ok(())
+        let sources = kinds.iter().map(|kind| Source::gather(&kind.sources, &kind.rows));
+        Ok((block, sources.collect::<Result<_, _>>()?))
     }
 }

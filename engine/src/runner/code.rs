@@ -138,7 +138,10 @@ impl<'c> UserCodeRun<'c> {
             let no_splitters = &[];
             pipeline.of_map_task(no_splitters).run(store)?
         } else {
-            self.reducing(parts, store, |store| pipeline.run(store))?
+            // A part that is reduced at once leaves its memory to the next, which is quicker than fresh memory.
+            let has_room = input.known_bytes() <= self.options.memory / 4;
+            let closes_late = !(self.job.may_reduce_early && has_room);
+            self.reducing(parts, closes_late, store, |store| pipeline.run(store))?
         };
 
         done.report.input_bytes = self.read.load(Ordering::Relaxed);
@@ -157,16 +160,18 @@ impl<'c> UserCodeRun<'c> {
         let options = self.job.pipeline_options(self.options);
         let merge =
             |store: &dyn Store| task::merge(&app, &NO_ROWS, task, self.scratch, &options, &self.context(), store);
-        let mut report = self.reducing(1, store, merge)?;
+        let closes_late = true;
+        let mut report = self.reducing(1, closes_late, store, merge)?;
         self.add_to(&mut report);
         Ok(report)
     }
 
     /// Calls `run` with a store for `parts` parts. That store passes each part's pairs through the reducer, if there is
-    /// one, and writes the result to `store`.
+    /// one, and writes the result to `store`. For `closes_late`, see [`Store::closes_late`].
     fn reducing<T>(
         &self,
         parts: u32,
+        closes_late: bool,
         store: &dyn Store,
         run: impl FnOnce(&dyn Store) -> Result<T, Error>,
     ) -> Result<T, Error> {
@@ -196,7 +201,7 @@ impl<'c> UserCodeRun<'c> {
         // The pairs of all parts are held at once and share an eighth of the memory.
         let max_bytes = self.options.memory / 8 / u64::from(parts);
         let reduce_or_halt = |part: usize, pairs: &Spool| self.halt_on_error(reduce(part, pairs));
-        run(&PerPart { code: self, max_bytes, closes_late: true, run: &reduce_or_halt })
+        run(&PerPart { code: self, max_bytes, closes_late, run: &reduce_or_halt })
     }
 
     /// The output and the counters of a part's reducer, from the checkpoint if it has them.

@@ -126,6 +126,8 @@ pub struct RunnerJob {
     pub notes: Vec<String>,
     /// Set if the parts are ranges of keys. Mappers then [learn](super::Session::set_first_keys) where these begin.
     pub(crate) survey: Option<Box<Survey>>,
+    /// Whether the reducer keeps within its share of the memory, and so may run while the mappers' output is still held.
+    pub(crate) may_reduce_early: bool,
     /// See [`Job::trace_inputs`].
     pub(super) traces_inputs: bool,
     /// Whether [`Runner::prepare`] has succeeded.
@@ -165,6 +167,7 @@ impl RunnerJob {
             checkpoint: None,
             notes: Vec::new(),
             survey: None,
+            may_reduce_early: false,
             traces_inputs: false,
             ready: Mutex::new(false),
         }

@@ -52,6 +52,7 @@ class Route(TypedDict, total=False):
     batch_rows: int
     keeps_empty: bool
     may_need_actors: bool
+    descends: bool | list[bool] | None
     needed: object
     doubted_columns: list[str]
     trusts_keys: bool

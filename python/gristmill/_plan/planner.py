@@ -134,13 +134,14 @@ def route_of(chain: Sequence[Operator]) -> physical.Route:
     return {**route, "takes": "nothing", "batch_rows": ROWS, "keeps_empty": True}
 
 
-def needed_by(step: Step) -> object:
-    """The records of a task that a sort needs, as the JSON of `Needed`. None means all."""
-    if step.keeps_first:
-        return "firsts"
-    if step.limit is not None:
-        return {"best": {"limit": step.limit, "descends": step.descends}}
-    return None
+def route_into(sort: Step) -> physical.Route:
+    """What the tasks that write the input of a sort must know about it."""
+    route = physical.Route(descends=sort.descends)
+    if sort.keeps_first:
+        route["needed"] = "firsts"
+    elif sort.limit is not None:
+        route["needed"] = {"best": sort.limit}
+    return route
 
 
 def description_of(join: JoinRows) -> physical.Join:
@@ -199,8 +200,8 @@ class Planner:
 
         # The operators of each kind of task: STEP/SOURCE for a map, and STEP/reduce for the rest.
         self.chains: dict[str, tuple[Operator, ...]] = {}
-        # For the kinds of tasks that feed a sort: the records that it needs, unless it needs all.
-        self.needed: dict[str, object] = {}
+        # For each kind of task that feeds a sort: that sort.
+        self.sorted_by: dict[str, Step] = {}
         # Each step as the lowering has asked for it, and as the program reads it.
         self.steps: list[Step] = []
         self.described: list[physical.Step] = []
@@ -445,8 +446,8 @@ class Planner:
         is_plain_repartition = bool(step.parts) and len(inputs) == 1
         if step.sorts() or is_plain_repartition:
             name = self.written(inputs[0])
-            if needed_by(step):
-                self.needed.update(dict.fromkeys(self.writers_of(name), needed_by(step)))
+            if step.descends is not None:
+                self.sorted_by.update(dict.fromkeys(self.writers_of(name), step))
             return self.add_step(step.name, [(name, ())], step)
 
         step_inputs = self.distinct(inputs)
@@ -577,8 +578,8 @@ class Planner:
             for name, source in self.inputs.items()
         ]
         routes = {name: route_of(chain) for name, chain in self.chains.items()}
-        for name, needed in self.needed.items():
-            routes[name]["needed"] = needed
+        for name, sort in self.sorted_by.items():
+            routes[name].update(route_into(sort))
         for name, chain in self.chains.items():
             routes[name].update(physical.doubts_in(chain))
         for number, step in enumerate(self.described):

@@ -165,12 +165,13 @@ impl Functions {
         let shares = self.file.shares() && guard.is_some_and(|guard| !guard.has(Precaution::NoHelpers));
         let isolates = guard.is_some_and(|guard| guard.has(Precaution::Actors));
 
-        let Route { takes, reads, end, keeps_empty, needed, doubts, .. } = self.route(attempt.stage);
+        let Route { takes, reads, end, keeps_empty, descends, needed, doubts, .. } = self.route(attempt.stage);
         let compress = if let End::Table { compress: Some(name), .. } = &end { name.parse().ok() } else { None };
         let is_last = attempt.stage == Stage::Reduce || attempt.reduces == 0;
         let encoder = if self.rows.writes && is_last { self.file.flags.rows.encoder(compress) } else { None };
-        let mut outlet =
-            Outlet::new(end, encoder, attempt.task, self.reads_no_rows()).keeping(needed).with_doubts(doubts);
+        let mut outlet = Outlet::new(end, encoder, attempt.task, self.reads_no_rows())
+            .for_sort(descends, needed)
+            .with_doubts(doubts);
         outlet.reports_count = self.plan().is_some_and(|(plan, _)| plan.reports_count);
 
         let settings = Settings {

@@ -155,11 +155,12 @@ impl Source {
         match batch.0 {}
     }
 
-    pub(crate) fn gather(_: &[&Self], _: &[(usize, usize)]) -> Result<Batch, String> {
+    pub(crate) fn gather(_: &[&Self], _: &[(usize, usize)]) -> Result<Self, String> {
         Err(ABSENT.into())
     }
 
     unreachable_methods! {
+        pub(crate) fn batch(self: &Self) -> Result<Batch, String>;
         pub(crate) fn kind(self: &Self) -> &[u8];
         pub(crate) fn row_sizes(self: &Self) -> Vec<usize>;
     }

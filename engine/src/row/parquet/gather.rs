@@ -1,12 +1,13 @@
 //! Builds a batch from chosen rows of several batches.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use arrow_array::cast::AsArray as _;
 use arrow_array::{Array, ArrayRef};
 use arrow_buffer::ArrowNativeType;
-use arrow_row::Rows;
-use arrow_schema::{ArrowError, DataType, Schema};
+use arrow_schema::{ArrowError, DataType, FieldRef, Schema};
+use arrow_select::concat::concat;
 use arrow_select::interleave::interleave;
 
 use super::Batch;
@@ -16,6 +17,8 @@ use super::packed::{columns_of, restored};
 
 /// The bytes that count for the offset of a cell of variable size.
 const OFFSET_BYTES: usize = 4;
+/// Rows are copied in ranges if those have this many rows on average.
+const MIN_RANGE_ROWS: usize = 32;
 
 /// A batch that is prepared for [`Source::gather`].
 pub(crate) struct Source {
@@ -27,22 +30,31 @@ pub(crate) struct Source {
 
 enum Cells {
     Plain(ArrayRef),
-    /// A column whose rows may share values. Its cells are packed, so that each row takes only its own value along.
-    Packed(Rows),
+    /// A column whose rows may share values. Each cell is packed into bytes, so that it takes only its own value along.
+    Packed(ArrayRef),
+}
+
+impl Cells {
+    fn of(array: &ArrayRef) -> Result<Self, ArrowError> {
+        if is_plain(array.data_type()) {
+            return Ok(Self::Plain(array.clone()));
+        }
+
+        let rows = rows_of(std::slice::from_ref(array))?;
+        Ok(Self::Packed(Arc::new(rows.try_into_binary()?)))
+    }
+
+    fn array(&self) -> &dyn Array {
+        let (Self::Plain(array) | Self::Packed(array)) = self;
+        array
+    }
 }
 
 impl Source {
     /// Fails unless the batch [can be packed](Batch::can_be_packed), or if it has too many ordered categories.
     pub(crate) fn new(batch: &Batch) -> Result<Self, String> {
         batch.check_categories()?;
-        let cells_of = |array: &ArrayRef| {
-            if is_plain(array.data_type()) {
-                return Ok(Cells::Plain(array.clone()));
-            }
-            rows_of(std::slice::from_ref(array)).map(Cells::Packed)
-        };
-
-        let columns = guarded(|| batch.arrow.columns().iter().map(cells_of).collect())?;
+        let columns = guarded(|| batch.arrow.columns().iter().map(Cells::of).collect())?;
         Ok(Self { template: batch.template()?, kind: batch.description()?, columns, len: batch.len() })
     }
 
@@ -57,8 +69,9 @@ impl Source {
         let mut fixed_bytes = 0;
         for column in &self.columns {
             match column {
-                Cells::Packed(rows) => add(&mut sizes, rows.lengths()),
+                Cells::Packed(cells) => add(&mut sizes, cells.as_binary::<i32>().offsets().lengths()),
                 Cells::Plain(array) if let Some(width) = array.data_type().primitive_width() => fixed_bytes += width,
+                Cells::Plain(array) if array.data_type() == &DataType::Boolean => fixed_bytes += 1,
                 Cells::Plain(array) if let Some(texts) = array.as_string_opt::<i32>() => {
                     fixed_bytes += OFFSET_BYTES;
                     add(&mut sizes, texts.offsets().lengths());
@@ -78,38 +91,65 @@ impl Source {
         sizes
     }
 
-    /// The batch of these rows, each given as the index of its source and its number there. All sources must be of one
-    /// kind. An unordered dictionary gets only the values in use.
-    pub(crate) fn gather(sources: &[&Self], rows: &[(usize, usize)]) -> Result<Batch, String> {
+    /// Copies these rows, each given as the index of its source and its number there. All sources must be of one kind.
+    pub(crate) fn gather(sources: &[&Self], rows: &[(usize, usize)]) -> Result<Self, String> {
         let first = sources.first().ok_or("no rows were chosen")?;
-        let is_range = rows.is_sorted_by(|a, b| (a.0, a.1 + 1) == *b);
-        let column = |(n, (field, template)): (usize, (&_, &ArrayRef))| -> Result<_, ArrowError> {
-            let mut arrays = Vec::new();
-            let mut packed = Vec::new();
-            for source in sources {
-                match &source.columns[n] {
-                    Cells::Plain(array) => arrays.push(&**array),
-                    Cells::Packed(cells) => packed.push(cells),
-                }
-            }
+        let ranges = long_ranges(rows);
+        let column = |(n, cells): (usize, &Cells)| -> Result<_, ArrowError> {
+            let arrays: Vec<_> = sources.iter().map(|source| source.columns[n].array()).collect();
+            let array = match &ranges {
+                Some(ranges) => joined(&arrays, ranges)?,
+                None => interleave(&arrays, rows)?,
+            };
+            Ok(match cells {
+                Cells::Plain(_) => Cells::Plain(array),
+                Cells::Packed(_) => Cells::Packed(array),
+            })
+        };
 
-            let array = match rows.first() {
-                _ if arrays.is_empty() => {
-                    let cells = rows.iter().map(|(source, row)| packed[*source].row(*row).data());
+        let columns = guarded(|| first.columns.iter().enumerate().map(column).collect())?;
+        Ok(Self { template: first.template.clone(), kind: first.kind.clone(), columns, len: rows.len() })
+    }
+
+    /// Its rows as a batch. An unordered dictionary gets only the values in use.
+    pub(crate) fn batch(&self) -> Result<Batch, String> {
+        let column = |((field, template), cells): ((&FieldRef, &ArrayRef), &Cells)| -> Result<_, ArrowError> {
+            let array = match cells {
+                Cells::Plain(array) => array.clone(),
+                Cells::Packed(cells) => {
+                    let cells = cells.as_binary::<i32>().iter().flatten();
                     columns_of(&[template.data_type()], cells)?.remove(0)
                 }
-                Some((source, start)) if is_range => arrays[*source].slice(*start, rows.len()),
-                _ => interleave(&arrays, rows)?,
             };
             Ok(restored(field, template, array))
         };
 
         guarded(|| {
-            let columns = first.template.fields_and_arrays().map(|(field, array)| (&**field, array));
-            let (fields, arrays): (Vec<_>, Vec<_>) = columns.enumerate().map(column).collect::<Result<_, _>>()?;
-            assembled(Schema::new(fields).into(), arrays, rows.len()).map(Batch::new)
+            let columns = self.template.fields_and_arrays().zip(&self.columns);
+            let (fields, arrays): (Vec<_>, Vec<_>) = columns.map(column).collect::<Result<_, _>>()?;
+            assembled(Schema::new(fields).into(), arrays, self.len).map(Batch::new)
         })
     }
+}
+
+/// The rows as ranges of their sources, unless those are too short to be worth it.
+fn long_ranges(rows: &[(usize, usize)]) -> Option<Vec<(usize, Range<usize>)>> {
+    let max_ranges = rows.len().div_ceil(MIN_RANGE_ROWS);
+    let mut ranges = Vec::new();
+    for adjacent in rows.chunk_by(|a, b| (a.0, a.1 + 1) == *b) {
+        if ranges.len() == max_ranges {
+            return None;
+        }
+        let (source, start) = adjacent[0];
+        ranges.push((source, start..start + adjacent.len()));
+    }
+    Some(ranges).filter(|ranges| !ranges.is_empty())
+}
+
+fn joined(arrays: &[&dyn Array], ranges: &[(usize, Range<usize>)]) -> Result<ArrayRef, ArrowError> {
+    let slices: Vec<_> = ranges.iter().map(|(source, rows)| arrays[*source].slice(rows.start, rows.len())).collect();
+    let slices: Vec<_> = slices.iter().map(AsRef::as_ref).collect();
+    concat(&slices)
 }
 
 /// Whether each row of such a column has its own values, in buffers that are ordered by row.

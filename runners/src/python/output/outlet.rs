@@ -5,7 +5,7 @@ use std::borrow::Borrow;
 use gristmill_engine::convert::Encoder;
 use gristmill_engine::error::{Advice, Message};
 use gristmill_engine::format::records;
-use gristmill_engine::order::{Items, KeyedWriter};
+use gristmill_engine::order::{Items, KeyedWriter, Ties};
 use gristmill_engine::row::{Batch, Value};
 use gristmill_engine::runner::{Counters, FileEnd};
 use gristmill_engine::stats::counters::COUNTED_RECORDS;
@@ -20,7 +20,7 @@ use super::views::View;
 use crate::python::codec::inference::Inference;
 use crate::python::codec::marshal::{Reader, begin, mark};
 use crate::python::codec::{key, pairs, tags};
-use crate::python::plan::{Doubts, End, Needed};
+use crate::python::plan::{Descends, Doubts, End, Needed, SortKeys};
 
 /// Alignment in bytes of each [`End::Stream`] frame and of its content, as Arrow recommends.
 const ALIGNMENT: usize = 64;
@@ -48,6 +48,8 @@ pub(crate) struct Outlet {
     pub(crate) totals: Option<Table>,
     /// The columns that a row or a batch must have.
     needed_columns: Vec<String>,
+    /// Set if a sort reads the records.
+    sort_keys: Option<SortKeys>,
     pruner: Option<Pruner>,
     /// Set for [`End::Types`]. The reader of CSV fills it, and passes on no rows.
     pub(crate) inference: Option<Inference>,
@@ -85,9 +87,13 @@ impl Outlet {
         Self { end, encoder, number, census, inference, totals, needed_columns, ..Self::default() }
     }
 
-    /// Lets the outlet drop the records that are not `needed`.
-    pub(crate) fn keeping(self, needed: Option<Needed>) -> Self {
-        Self { pruner: needed.map(Pruner::new), ..self }
+    /// Prepares the outlet for the sort that reads its records, if there is one. It drops those that are not `needed`.
+    pub(crate) fn for_sort(self, descends: Option<Descends>, needed: Option<Needed>) -> Self {
+        let Some(descends) = descends else { return self };
+        let ties = if matches!(needed, Some(Needed::Firsts)) { Ties::First } else { Ties::Keep };
+        let sort_keys = SortKeys::new(descends, ties);
+        let pruner = needed.map(|needed| Pruner::new(needed, sort_keys.clone()));
+        Self { sort_keys: Some(sort_keys), pruner, ..self }
     }
 
     pub(crate) fn with_doubts(self, doubts: Doubts) -> Self {
@@ -259,12 +265,13 @@ impl Outlet {
             return Ok(batch.without_metadata().template()?.store(&mut self.record, out)?);
         }
 
+        let mut sort_keys = self.sort_keys.clone().ok_or("no sort reads its keys")?;
         let mut keys = Items::default();
         let mut rows = Vec::with_capacity(batch.len());
         for row in 0..batch.len() {
             key(self, row);
             if self.needs_key() {
-                keys.push(&self.record);
+                keys.push_with(|sorted| sort_keys.encode(&self.record, sorted))?;
                 rows.push(row as u32);
             }
         }

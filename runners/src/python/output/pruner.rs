@@ -7,7 +7,7 @@ use gristmill_engine::row::{Column, Value};
 use gristmill_engine::totals::{Keys, compare_scalars};
 
 use crate::python::codec::key;
-use crate::python::plan::{Descends, Needed};
+use crate::python::plan::{Needed, SortKeys};
 
 /// Maximum bytes of the keys that a task remembers. It is fixed, because the parts of the sort depend on its input.
 const MAX_BYTES: usize = 8 << 20;
@@ -21,21 +21,20 @@ pub(super) enum Pruner {
 /// Keeps a row if fewer than `limit` earlier rows of the task sort before it, or equal to it.
 pub(super) struct Best {
     limit: usize,
-    descends: Descends,
+    sort_keys: SortKeys,
     /// The sort bytes of the best keys so far, with the worst on top, and their total size.
     keys: BinaryHeap<Vec<u8>>,
     bytes: usize,
-    tuple: Vec<u8>,
     sorted: Vec<u8>,
 }
 
 impl Pruner {
-    pub(super) fn new(needed: Needed) -> Self {
+    pub(super) fn new(needed: Needed, sort_keys: SortKeys) -> Self {
         match needed {
             Needed::Firsts => Self::Firsts(Keys::new(key::encode_cell)),
-            Needed::Best { limit, descends } => {
+            Needed::Best(limit) => {
                 let keys = BinaryHeap::new();
-                Self::Best(Best { limit, descends, keys, bytes: 0, tuple: Vec::new(), sorted: Vec::new() })
+                Self::Best(Best { limit, sort_keys, keys, bytes: 0, sorted: Vec::new() })
             }
         }
     }
@@ -78,7 +77,7 @@ impl Best {
         }
 
         // All cells of a table's column have one type, so all can be compared.
-        let descends = self.descends.at_first();
+        let descends = self.sort_keys.descends_at_first();
         let compare = |a: &Value<'_>, b: &Value<'_>| {
             let ordering = compare_scalars(a, b).unwrap_or(Ordering::Equal);
             if descends { ordering.reverse() } else { ordering }
@@ -94,7 +93,7 @@ impl Best {
         // The order of instances is checked after the sort, which needs all of them. The sort also reports invalid keys.
         let is_instance = key::without_original(key).len() < key.len();
         self.sorted.clear();
-        if is_instance || self.descends.encode(key, &mut self.tuple, &mut self.sorted).is_none() {
+        if is_instance || self.sort_keys.encode(key, &mut self.sorted).is_err() {
             return true;
         }
 

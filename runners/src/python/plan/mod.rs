@@ -23,7 +23,7 @@ use serde::Deserialize;
 pub(crate) use join::{ByName, LEFT, RIGHT};
 use native::Native;
 pub(crate) use route::{Doubts, End, Needed, Read, Route, Takes};
-pub(crate) use sort::Descends;
+pub(crate) use sort::{Descends, SortKeys};
 
 /// Maximum actors of a function on one machine, as in `_dataset/options.py`.
 const MAX_ACTORS: usize = 256;

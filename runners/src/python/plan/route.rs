@@ -27,6 +27,8 @@ pub(crate) struct Route {
     /// Whether the task calls, in its own interpreter, a function whose records must be retried or skipped after a
     /// crash. After a crash, the task then restarts with that function in actors.
     pub(crate) may_need_actors: bool,
+    /// The direction of the sort that reads the task's records, if there is one.
+    pub(crate) descends: Option<Descends>,
     /// Set if the sort that reads the task's records needs only some of them.
     pub(crate) needed: Option<Needed>,
     /// Whether each stored part is one task, so that a sample chooses the same records as if they were not stored.
@@ -52,8 +54,8 @@ pub(crate) struct Doubts {
 pub(crate) enum Needed {
     /// The first record of each key.
     Firsts,
-    /// Those that sort first.
-    Best { limit: usize, descends: Descends },
+    /// This many that sort first.
+    Best(usize),
 }
 
 impl Route {

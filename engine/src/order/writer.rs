@@ -1,0 +1,139 @@
+//! Writes batches as the input of a sort.
+//!
+//! It sorts the rows that it holds, as one run. Most blocks then belong to one part,
+//! so that the mapper passes them on as they are, and the reducer copies adjacent rows.
+
+use std::sync::Arc;
+
+use super::block::{Block, Location};
+use super::entries::{self, Entry};
+use super::items::Items;
+use super::ranges::{KEYS_PER_PLACE, shortened};
+use super::window::{Held, Keys, Window};
+use crate::format::records;
+use crate::row::Batch;
+
+/// Bytes of a block in the input of a sort. The survey reads whole blocks, so they are small.
+pub(super) const INPUT_BYTES: usize = 128 << 10;
+/// Bytes of memory for the rows that are sorted together. It is fixed, because the blocks must not depend on the job's
+/// memory.
+const RUN_MEMORY: usize = 16 << 20;
+/// Bytes of memory for a change of the columns, besides their schema. It keeps the kinds of a run below 2^16.
+const KIND_OVERHEAD: usize = 1 << 10;
+/// So many batches are copied into one, because each takes memory of its own.
+const MAX_LOOSE_BLOCKS: usize = 128;
+
+/// Writes rows with their keys. Its blocks do not depend on how the rows were divided into batches.
+#[derive(Default)]
+pub struct KeyedWriter {
+    /// The blocks that were copied from many small ones, and then the loose ones.
+    blocks: Vec<Arc<Held>>,
+    joined_blocks: usize,
+    /// The rows of `blocks` that are not written yet, and their bytes in memory.
+    rows: Vec<Entry>,
+    memory: usize,
+}
+
+impl KeyedWriter {
+    /// Adds rows, and appends the records that are complete. `keys` has the bytes by which each row sorts. The batch's
+    /// metadata is dropped.
+    ///
+    /// # Errors
+    /// Fails unless the batch [can be packed](Batch::can_be_packed), or if it has too many ordered categories.
+    pub fn push(&mut self, batch: &Batch, keys: Items, out: &mut Vec<u8>) -> Result<(), String> {
+        batch.check_depth()?;
+        let locations = (0..batch.len() as u32).map(|row| Location::Row { batch: 0, row }).collect();
+        let held = Held::new(Block { locations, keys, batches: vec![batch.without_metadata()], ..Block::default() })?;
+
+        for row in 0..held.len() {
+            if row == 0 || self.blocks.is_empty() {
+                self.add_block(&held)?;
+            }
+
+            self.rows.push(Entry::new(self.blocks.len() - 1, row));
+            self.memory += held.row_memory(row);
+            if self.memory >= RUN_MEMORY {
+                self.flush(out)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn add_block(&mut self, block: &Arc<Held>) -> Result<(), String> {
+        let has_same_kind = self.blocks.last().is_some_and(|last| last.has_kinds_of(block));
+        if !has_same_kind {
+            self.memory += KIND_OVERHEAD + block.schema_bytes;
+        }
+
+        if self.blocks.len() - self.joined_blocks >= MAX_LOOSE_BLOCKS {
+            self.join_loose_blocks()?;
+        }
+        self.blocks.push(block.clone());
+        Ok(())
+    }
+
+    fn join_loose_blocks(&mut self) -> Result<(), String> {
+        let start = self.rows.partition_point(|entry| entry.block() < self.joined_blocks);
+        let joined = copied(&self.rows[start..], &self.blocks)?;
+        self.rows.truncate(start);
+        self.rows.extend((0..joined.len()).map(|row| Entry::new(self.joined_blocks, row)));
+
+        self.blocks.truncate(self.joined_blocks);
+        self.blocks.push(joined);
+        self.joined_blocks += 1;
+        Ok(())
+    }
+
+    /// Appends the remaining rows. Call it before any other record with a key is written, and at the end.
+    ///
+    /// # Errors
+    /// Fails if a row is too large.
+    #[inline]
+    pub fn flush(&mut self, out: &mut Vec<u8>) -> Result<(), String> {
+        if self.rows.is_empty() {
+            return Ok(());
+        }
+
+        let Self { blocks, mut rows, .. } = std::mem::take(self);
+        entries::sort(&mut rows, &blocks);
+
+        // Copy all rows at once. Only one column at a time is then read out of order, which fits into the cache.
+        let run = copied(&rows, &blocks)?;
+        drop((rows, blocks));
+
+        let mut window = Window::default();
+        let mut start = 0;
+        let lane = 0;
+        for row in 0..run.len() {
+            window.push(lane, &run, row);
+            let end = row + 1;
+            if window.is_full(INPUT_BYTES) || end == run.len() {
+                window.set_sample(sample(&run, start, KEYS_PER_PLACE.min(end - start)));
+                records::write(&window.take(Keys::Keep)?, out);
+                start = end;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn copied(rows: &[Entry], blocks: &[Arc<Held>]) -> Result<Arc<Held>, String> {
+    let mut window = Window::default();
+    for entry in rows {
+        window.push(entry.block(), &blocks[entry.block()], entry.row());
+    }
+    window.into_held()
+}
+
+/// The keys of `count` rows that are evenly spread over a run. `shift` varies the choice.
+fn sample(run: &Held, shift: usize, count: usize) -> Items {
+    // A large prime, so that the samples do not follow the order of their blocks.
+    const STEP: usize = 7919;
+
+    let mut keys = Items::default();
+    for n in 0..count {
+        let row = (STEP * shift + n * run.len() / count) % run.len();
+        keys.push(shortened(run.key(row)));
+    }
+    keys
+}
