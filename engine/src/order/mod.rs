@@ -2,7 +2,7 @@
 //!
 //! Rows travel in [`Block`]s. A row belongs to a batch, or is a record that only the caller understands.
 //!
-//! 1. The pass before the sort writes sorted stretches of blocks with [`KeyedWriter`], or records that have their key in them.
+//! 1. The pass before the sort writes sorted runs of blocks with [`KeyedWriter`], or records with their keys.
 //! 2. `ranges` samples the keys, and chooses the range of each part.
 //! 3. `scatter` is the mapper. It passes on each block that belongs to one part, and divides the other rows.
 //! 4. `sorter` is the reducer. It sorts a part in memory, or writes sorted `runs` and merges them.

@@ -134,7 +134,7 @@ fn merges_of_several_rounds_give_the_blocks_of_a_sort_in_memory() {
     }
 }
 
-/// Stores 5,000 rows of 4 KB, which the writer sorts in two stretches. Each batch has `batch_rows` rows.
+/// Stores 5,000 rows of 4 KB, which the writer sorts in two runs. Each batch has `batch_rows` rows.
 #[cfg(feature = "parquet")]
 fn stored_as_batches(batch_rows: usize) -> (Vec<Row>, Vec<u8>) {
     let rows: Vec<Row> = (0..5000).map(|n| (vec![(n % 3) as u8, (n * 7 % 11) as u8], n)).collect();

@@ -1,7 +1,7 @@
 //! Writes batches as the input of a sort.
 //!
-//! It sorts the rows that it holds, as one run. Most blocks then belong to one part,
-//! so that the mapper passes them on as they are, and the reducer copies adjacent rows.
+//! It sorts the rows that it holds, as one run. Most blocks then belong to one part, so that the mapper passes them on
+//! as they are, and the reducer copies adjacent rows.
 
 use std::sync::Arc;
 
