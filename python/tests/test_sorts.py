@@ -87,3 +87,11 @@ def test_distinct_tells_apart_long_keys_that_differ_only_at_their_end() -> None:
     # The keys of a table and those of Python's rows must meet.
     both = gm.from_list(pa.Table.from_pylist(rows[:50])).union(gm.from_list(rows[50:]))
     assert sorted(both.distinct("text"), key=lambda row: row["n"]) == rows[: len(texts)]
+
+
+def test_a_sort_takes_the_keys_from_each_branch_of_a_union() -> None:
+    left = gm.from_list(pa.table({"k": [2, 0, 3, 1]}))
+    right = gm.from_list(pa.table({"k": [1, 2], "name": ["a", "b"]}))
+    both = left.join(right, on="k").union(left.join(right, on="k", how="left"))
+    assert [row["k"] for row in both.sort_by("k", reverse=True)] == [3, 2, 2, 1, 1, 0]
+    assert sorted(row["k"] for row in both.distinct("k")) == [0, 1, 2, 3]

@@ -459,7 +459,13 @@ class Planner:
         step = self.described[number]
         if step["reduces"]:
             return [f"{number}/reduce"]
-        return [f"{number}/{index}" for index in range(len(step["sources"]))]
+
+        writers = []
+        for index, source in enumerate(step["sources"]):
+            # A union passes on the records of an earlier step as they are.
+            is_passed_on = not source["maps"] and source["name"] in self.numbers
+            writers += self.writers_of(source["name"]) if is_passed_on else [f"{number}/{index}"]
+        return writers
 
     def add_step(
         self, kind: str, sources: list[tuple[str, tuple[Operator, ...]]], step: Step | None = None
