@@ -297,6 +297,9 @@ def test_images_of_different_sizes_keep_their_shapes() -> None:
     [
         (pa.list_(pa.int8(), 2), [100, 1], [2, None]),
         (pa.list_(pa.list_(pa.uint8(), 1), 2), [[200], [1]], [[2], [None]]),
+        (pa.list_(pa.uint8(), 2), [200, 1], None),
+        (pa.list_(pa.list_(pa.int64(), 1)), [[2**60 + 1]], [None]),
+        (pa.list_(pa.bool_()), [True], [None]),
         (pa.list_(pa.int8()), [100, 1], [None]),
         (pa.large_list(pa.float32()), [0.1], [None]),
         (pa.list_(pa.list_(pa.int16())), [[30_000], [1]], [[2], [None, 3]]),
@@ -304,7 +307,6 @@ def test_images_of_different_sizes_keep_their_shapes() -> None:
     ],
     ids=str,
 )
-@pytest.mark.all_cases
 def test_a_missing_item_does_not_change_the_arrays_of_other_rows(type_: pa.DataType, whole: object, incomplete: object) -> None:
     def doubled(batch: dict[str, Any]) -> list[str]:
         cell = batch["cell"][0]

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     import pyarrow as pa
 
 INTEGERS = ("int", "uint")
-NUMBERS = (*INTEGERS, "halffloat", "float", "double")
+NUMBERS = (*INTEGERS, "bool", "halffloat", "float", "double")
 # pyarrow alters or refuses these types within nested columns.
 ALTERED = ("timestamp", "duration", "string_view", "binary_view", "fixed_size_binary")
 
@@ -38,6 +38,12 @@ def array_for(column: pa.Array) -> np.ndarray:
         column = tensors.as_lists(column)
 
     name = name_of(column.type)
+    if "list_view" in name and column.offset:
+        import pyarrow
+
+        # pyarrow converts the wrong rows of a slice.
+        column = pyarrow.concat_arrays([column])
+
     if name == "dictionary":
         return array_for(column.dictionary_decode())
     if name == "fixed_size_list" and can_be_stacked(column):
@@ -95,14 +101,18 @@ def as_objects(cells: Iterable[Any], count: int) -> np.ndarray:
 
 
 def lacks_numbers(column: pa.Array) -> np.ndarray:
-    """Whether each cell is or contains a missing number, which NumPy would turn into NaN."""
+    """Whether each cell is or contains a missing number or boolean. pyarrow would then change the
+    type of all the others.
+    """
     import numpy
 
     name = name_of(column.type)
-    if name in NUMBERS and column.null_count:
-        return nulls_of(column)
+    # A missing list of a fixed size may still have its items, as missing ones.
+    if name in (*NUMBERS, "fixed_size_list") and column.null_count:
+        found = nulls_of(column)
+    else:
+        found = numpy.zeros(len(column), bool)
 
-    found = numpy.zeros(len(column), bool)
     if name == "struct":
         for field in column.flatten():
             found |= lacks_numbers(field)
@@ -158,7 +168,7 @@ def has_matrices(type_: pa.DataType) -> bool:
     """Whether a type is a list of lists of numbers or booleans, at any depth."""
     *lists, item = map(name_of, types_in(type_))
     are_lists = len(lists) > 1 and all("list" in name for name in lists)
-    return are_lists and item in ("bool", *NUMBERS)
+    return are_lists and item in NUMBERS
 
 
 def stacked(cell: np.ndarray | None) -> np.ndarray | None:
