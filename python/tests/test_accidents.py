@@ -337,6 +337,7 @@ def test_a_kept_class_that_changes_itself_is_closed(inbox: Inbox) -> None:
     assert inbox.numbers == [*range(9)]
 
 
+@pytest.mark.slow
 def test_a_checkpoint_does_not_keep_calls_whose_buffer_was_lost() -> None:
     log = os.path.abspath("log")
 

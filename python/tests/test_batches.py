@@ -155,6 +155,7 @@ def test_rows_of_stored_batches_are_those_of_their_library() -> None:
     assert large.collect() == [{"n": 2**53 + 1}, {"n": None}]
 
 
+@pytest.mark.slow
 def test_tasks_that_disagree_get_one_schema(place: str) -> None:
     first = pa.table({"n": pa.array([1], pa.int8()), "kept": pa.array([1], pa.int16()), "late": pa.array([None], pa.float64())})
     second = pa.table({"late": ["a"], "n": [0.5], "new": pa.array([2], pa.uint8())})

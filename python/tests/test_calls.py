@@ -62,6 +62,7 @@ def test_classes_that_convert_still_get_each_record() -> None:
     assert gm.from_list(["1"]).map(int).map(operator.itemgetter).map(lambda get: get("ab")).collect() == ["b"]
 
 
+@pytest.mark.slow
 def test_each_method_takes_classes_async_functions_and_options(place: str) -> None:
     class IsEven:
         async def __call__(self, n: int) -> bool:
@@ -188,6 +189,7 @@ def test_compiled_code_that_never_returns_is_ended() -> None:
     assert left.collect() == [45, 190] and "exceeded its time" in left.skipped.first()["error"]
 
 
+@pytest.mark.slow
 def test_skipped_records_are_counted_told_and_read_back(place: str, capsys: pytest.CaptureFixture[str]) -> None:
     for name in "ab":
         Path(f"{place}/{name}.txt").write_text("".join(f"{name}{n}\n" if n == 7 else f"{n}\n" for n in range(100)))
@@ -448,6 +450,7 @@ def test_large_results_stream_and_still_count_only_whole(place: str) -> None:
     assert long.map(len).first() == 5000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, {"concurrency": 4}], ids=str)
 def test_nothing_beyond_a_limit_fails_counts_or_is_skipped(options: dict[str, int], place: str, request: pytest.FixtureRequest) -> None:
     def counted(n: int) -> int:

@@ -57,6 +57,7 @@ def test_a_touched_file_is_known_and_a_corrected_one_is_refused_until_it_is_redo
     assert [(commit["action"], commit["inputs"]) for commit in gm.Table(table).state().commits[2:]] == [("append", 0), ("redo", 1)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mode", ["overwrite", "replace_partitions"])
 def test_a_rebuild_records_its_inputs(place: str, mode: str) -> None:
     table = two_nights(place)
@@ -161,6 +162,7 @@ def test_compaction_leaves_large_files() -> None:
     assert gm.Table("table").state().version == 6
 
 
+@pytest.mark.slow
 def test_a_table_follows_another_by_its_commits(place: str) -> None:
     table = two_nights(place)
 
@@ -325,6 +327,7 @@ def test_a_source_that_has_no_earlier_file_left_moves_with_its_table(tmp_path: P
     assert numbers(f"{new}/sales") == [1, 20]
 
 
+@pytest.mark.slow
 def test_a_corrected_row_does_not_stay_in_its_old_partition(place: str) -> None:
     arrive(place, 1, {"day": 20, "n": 1})
     night(place)

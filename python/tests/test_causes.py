@@ -116,6 +116,7 @@ def test_a_skipped_record_names_the_first_error_of_its_group() -> None:
     assert numbers.collect() == [0] and numbers.skipped.first()["error"].startswith("KeyError: 'rye'")
 
 
+@pytest.mark.slow
 def test_a_class_that_is_made_in_a_function_arrives_with_its_name_and_base(place: str) -> None:
     def fail(_: int) -> None:
         raise type("NoGrain", (KeyError,), {})("rye")

@@ -118,6 +118,7 @@ def test_a_function_over_tables_gets_the_types_of_the_columns() -> None:
         twice.map_batches(lambda frame: frame.assign(n=frame.n - frame.n.min()), format="pandas").check()
 
 
+@pytest.mark.slow
 @pytest.mark.one_version
 def test_a_check_leaves_the_checkpoint_to_the_actions(capsys: pytest.CaptureFixture[str]) -> None:
     users = amounts().keys()

@@ -55,6 +55,7 @@ def reused(*flags: str) -> tuple[int, int]:
     return (int(found[1]), int(found[2])) if found else (0, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "old, new, expected",
     [

@@ -89,6 +89,7 @@ def is_even(row: Any) -> bool:
     return row["id"] % 2 == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hide", [same, hidden])
 def test_choosing_rows_and_columns_keeps_the_types(place: str, hide: Any) -> None:
     table = typed(3000)

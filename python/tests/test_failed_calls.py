@@ -61,6 +61,7 @@ def answered(shape: str, **options: Any) -> gm.Dataset[Any]:
     return rows.with_column("answer", awaited if shape == "async" else ask, format="list", version="1", **options)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("shape", "options"),
     [
@@ -168,6 +169,7 @@ def test_a_halved_batch_depends_on_the_files_of_its_halves() -> None:
             assert answers.collect() == [text]
 
 
+@pytest.mark.slow
 def test_a_job_file_repeats_a_task_after_an_outage_but_not_for_a_malformed_record() -> None:
     Path("in").mkdir()
     Path("in/a.txt").write_text("1\n")

@@ -188,6 +188,7 @@ def reduce(node, values):
     assert run_job(code) == ["1\t[1, 6]", "1\t7"]
 
 
+@pytest.mark.slow
 def test_a_list_from_combine_is_several_values() -> None:
     code = """
 def map(line):

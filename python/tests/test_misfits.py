@@ -87,6 +87,7 @@ def test_a_misfit_is_retried_and_then_skipped(shape: str) -> None:
     assert noted().count("1") == (6 if "batch" in shape or shape == "saved rows" else 2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shape", ["row", "async", "batch"])
 def test_a_misfit_is_not_saved(shape: str) -> None:
     open("outage", "w").close()

@@ -92,6 +92,7 @@ def test_histories_and_logs_stay_until_a_retention_is_set(tmp_path: Path) -> Non
     assert "at least 1d" in command("serve", "--data=node", "--retention=1h").stderr
 
 
+@pytest.mark.slow
 @needs_minio
 def test_a_master_restarts_while_its_bucket_is_away(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with minio(tmp_path / "minio", ["bucket"]) as variables:

@@ -160,12 +160,14 @@ def test_categories_keep_their_order(source: str) -> None:
     check_order(SOURCES[source](levels_of(["high", "low", "medium"])), LEVELS)
 
 
+@pytest.mark.slow
 def test_categories_that_a_function_makes_keep_their_order() -> None:
     rows = gm.from_list([{"size": 500}, {"size": 5}, {"size": 50}])
     levels = rows.with_column("x", lambda frame: pd.cut(frame["size"], [0, 10, 100, 1000], labels=LEVELS), format="pandas")
     assert column(levels.sort_by("x")) == LEVELS
 
 
+@pytest.mark.slow
 def test_categories_keep_their_order_through_a_function_of_rows() -> None:
     data = gm.from_list(levels_of(["high", "low", "medium"]))
     copied = data.map(lambda row: {**row, "y": 1})
@@ -179,6 +181,7 @@ def test_parquet_keeps_no_order_of_numbers() -> None:
     assert column(gm.read_parquet("in.parquet").sort_by("x")) == list(pd.read_parquet("in.parquet")["x"].sort_values())
 
 
+@pytest.mark.slow
 def test_filters_follow_the_order_of_categories() -> None:
     frame = levels_of(["high", "low", None, "medium"])
     frame.to_parquet("in.parquet", row_group_size=1)
@@ -191,6 +194,7 @@ def test_filters_follow_the_order_of_categories() -> None:
         gm.read_parquet("in.parquet", filters=[("x", "<", "odd")]).count()
 
 
+@pytest.mark.slow
 def test_ordering_categories_keeps_the_types() -> None:
     table = pa.Table.from_pandas(levels_of(["high", None, "low"]).astype({"n": "int8"}))
     data = gm.from_list(table)

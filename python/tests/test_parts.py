@@ -130,6 +130,7 @@ def test_a_range_is_no_list() -> None:
     assert gm.from_list(range(0)).collect() == [] and gm.from_list(range(5), parts=9).collect() == list(range(5))
 
 
+@pytest.mark.slow
 def test_shuffle_mixes_all_parts_by_its_seed(place: str) -> None:
     data = gm.from_list(range(500), parts=2).union(gm.from_list(range(500, 1000), parts=2))
     first, again, other = (data.shuffle(seed).collect() for seed in (1, 1, 2))

@@ -37,6 +37,7 @@ def test_filters_and_count_leave_folders_and_row_groups_unread(place: str) -> No
     assert chosen.collect() == [{"text": "a"}] * 15 and chosen.count() == 15
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("storing", [["Bergen", "Oslo", "Rome"], ["Bergen"], ["Rome"]], ids="+".join)
 def test_filters_test_a_stored_column_and_not_its_folder(place: str, storing: list[str]) -> None:
     for city in ("Bergen", "Oslo", "Rome"):

@@ -204,6 +204,7 @@ def test_a_filtered_union_keeps_the_types_of_a_table_without_rows() -> None:
     assert both.filter(lambda row: "n" in row).to_arrow()["small"].type == pa.int8()
 
 
+@pytest.mark.slow
 def test_a_reader_names_columns_that_only_some_files_have(place: str) -> None:
     uneven("parquet", place)
     shops = gm.read_parquet(f"{place}/parquet", ["shop"])

@@ -62,6 +62,7 @@ def test_a_part_may_exceed_the_memory() -> None:
     assert [records for _, records in rows.profile.records[:2]] == [ROWS, ROWS]
 
 
+@pytest.mark.slow
 def test_a_group_may_span_many_blocks() -> None:
     frame = write_table().to_pandas()
     groups = read().drop("kind").group_by("skewed")

@@ -87,6 +87,7 @@ def test_a_dataset_with_a_filter_of_its_own_is_refused() -> None:
         gm.read_dataset(dataset_in("union").filter(ds.field("n") < 7))
 
 
+@pytest.mark.slow
 def test_a_checkpoint_reads_a_dataset_again_but_keeps_its_calls() -> None:
     def paid(row: dict[str, int]) -> int:
         os.mkdir(f"call-{row['n']}")
@@ -105,6 +106,7 @@ def test_a_cache_outlives_the_files_of_its_dataset() -> None:
     assert rows.to_arrow() == TABLE
 
 
+@pytest.mark.slow
 @pytest.mark.one_version
 def test_the_refusal_of_a_delta_table_has_the_line_that_reads_it() -> None:
     import deltalake

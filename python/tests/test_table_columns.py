@@ -105,6 +105,7 @@ def test_other_tools_read_a_column_whose_type_has_changed(change: str) -> None:
     check_change("table", change)
 
 
+@pytest.mark.slow
 def test_earlier_parts_are_rewritten_in_each_place(place: str) -> None:
     check_change(f"{place}/table", "more places")
 

@@ -29,6 +29,7 @@ def test_interpreters_stay_for_their_user_and_serve_no_other(store: Path) -> Non
         assert len(seen) > 1 and set(seen) == {user}
 
 
+@pytest.mark.slow
 def test_output_and_the_page_arrive_while_the_job_runs(store: Path, capfd: pytest.CaptureFixture[str]) -> None:
     told = []
     with script(f"import time\n{CONNECT}\ngm.from_list([600]).map(lambda n: print('so far', flush=True) or time.sleep(n)).count()"):
@@ -52,6 +53,7 @@ def test_a_program_waits_for_a_cluster_that_does_not_answer(tmp_path: Path, capf
             assert caller.communicate()[0].endswith("[2]\n")
 
 
+@pytest.mark.slow
 @pytest.mark.one_version
 def test_lists_and_results_survive_a_cut_connection(tmp_path: Path) -> None:
     code = "import os\nrecords = [os.urandom(3 << 20)]\nprint(gm.from_list(records).map(bytes).collect() == records)"
@@ -84,6 +86,7 @@ def test_an_environment_above_the_size_of_a_file_is_sent_once(tmp_path: Path) ->
         assert len(sent[0]) == 3 and sent[0] == sent[1]
 
 
+@pytest.mark.slow
 def test_a_detached_write_is_found_by_another_program(store: Path, request: pytest.FixtureRequest, tmp_path: Path) -> None:
     slow = "gm.from_list(range(100)).map(lambda n: time.sleep(0.02) or gm.counter('a', 'b') or {'n': n})"
     with script(f"import time\ngm.connect('test', python='{PYTHON}', detach=True)\nprint({slow}.write_json('ann/detached').job)") as first:
@@ -219,6 +222,7 @@ def test_only_granted_devices_can_be_opened(tmp_path: Path, request: pytest.Fixt
         opened.count()
 
 
+@pytest.mark.slow
 @pytest.mark.one_version
 @needs_minio
 @pytest.mark.parametrize("own", ["files", "s3://own/store"])
@@ -270,6 +274,7 @@ def test_attached_buckets_have_the_same_urls_and_rights_by_role(own: str, tmp_pa
         assert gm.read_parquet("s3://results/large").map(lambda row: len(row["noise"])).collect() == [1 << 20] * 20
 
 
+@pytest.mark.slow
 @pytest.mark.one_version
 @needs_minio
 def test_a_folder_is_written_only_with_the_rights_of_all_prefixes_inside(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -302,6 +307,7 @@ def test_waiting_for_a_detached_job_keeps_the_cluster_chosen(store: Path) -> Non
     assert (store / "ann/second-detached/_SUCCESS").exists() and os.listdir() == []
 
 
+@pytest.mark.slow
 @pytest.mark.one_version
 def test_a_stream_runs_as_the_user_of_its_place(store: Path) -> None:
     def log_in(user: str) -> None:
