@@ -87,7 +87,7 @@ impl Block {
         Items::read(&mut record)
     }
 
-    /// Decodes only the sample of a block: some keys from all over the rows that were sorted together with its own.
+    /// Decodes only the sample of a block: keys from all over its run, because its own keys cover only a narrow range.
     /// `None` if it is damaged.
     pub(super) fn read_sample(mut record: &[u8]) -> Option<Items> {
         let (_, sample) = Self::read_head(&mut record)?;

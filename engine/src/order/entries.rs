@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::window::Held;
 use crate::sort::radix::{Prefixed, Sorter, prefix_of};
 
-/// A row of one of several blocks.
+/// A reference to a row: the index of its block, its index there, and eight bytes of its key for the radix sort.
 #[derive(Clone, Copy)]
 pub(super) struct Entry {
     prefix: u64,

@@ -4,7 +4,7 @@
 //!
 //! 1. The pass before the sort writes sorted runs of blocks with [`KeyedWriter`], or records with their keys.
 //! 2. `ranges` samples the keys, and chooses the range of each part.
-//! 3. `scatter` is the mapper. It passes on each block that belongs to one part, and divides the other rows.
+//! 3. `scatter` is the mapper. It forwards a block whose keys all belong to one part, and splits any other block.
 //! 4. `sorter` is the reducer. It sorts a part in memory, or writes sorted `runs` and merges them.
 //!
 //! Each step moves only row numbers, until a `window` has enough rows to copy each column once.

@@ -56,7 +56,7 @@ fn keys_at(place: &Records, keying: &mut impl Keying) -> Vec<Vec<u8>> {
     spread_over(keys.len()).map(|n| shortened(&keys[n]).to_vec()).collect()
 }
 
-/// The bytes of a key that decide its part.
+/// The start of a key, which is all that a sample keeps.
 pub(super) fn shortened(key: &[u8]) -> &[u8] {
     &key[..key.len().min(MAX_KEY_BYTES)]
 }
@@ -83,7 +83,7 @@ impl Ranges {
         self.firsts.len() + 1
     }
 
-    /// The part of these keys, if all have the same.
+    /// The part to which all these keys belong. `None` if they span several parts.
     pub(super) fn only_part_of(&self, keys: &Items) -> Option<usize> {
         let part = self.part_of(keys.iter().min()?);
         let last_part = self.part_of(keys.iter().max()?);

@@ -64,7 +64,7 @@ impl Held {
         self.keys.get(row)
     }
 
-    /// Whether its batches have the same columns as those of another block.
+    /// Whether both blocks have batches with the same schemas.
     pub(super) fn has_kinds_of(&self, other: &Self) -> bool {
         self.sources.iter().map(Source::kind).eq(other.sources.iter().map(Source::kind))
     }
@@ -166,13 +166,13 @@ impl Window {
         Ok(stored)
     }
 
-    /// Copies its rows into one block in memory.
+    /// Copies the chosen rows and their keys into a new block, without serialising it.
     pub(super) fn into_held(self) -> Result<Arc<Held>, String> {
         let (Block { locations, keys, records, .. }, sources) = self.gather(Keys::Keep)?;
         Ok(Held::of_sources(locations, keys, records, sources))
     }
 
-    /// Copies its rows into a block without batches, and a source for each of those.
+    /// Copies the chosen rows. Returns a block with their keys and records, and their columns as one source per schema.
     fn gather(&self, keys: Keys) -> Result<(Block, Vec<Source>), String> {
         let mut block = Block { locations: Vec::with_capacity(self.rows.len()), ..Block::default() };
         let mut kinds: Vec<Kind<'_>> = Vec::new();

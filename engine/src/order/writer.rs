@@ -15,12 +15,12 @@ use crate::row::Batch;
 
 /// Bytes of a block in the input of a sort. The survey reads whole blocks, so they are small.
 pub(super) const INPUT_BYTES: usize = 128 << 10;
-/// Bytes of memory for the rows that are sorted together. It is fixed, because the blocks must not depend on the job's
-/// memory.
+/// Size of a run in memory, in bytes. It ignores the job's memory limit, which must not change how results are divided
+/// into parts.
 const RUN_MEMORY: usize = 16 << 20;
-/// Bytes of memory for a change of the columns, besides their schema. It keeps the kinds of a run below 2^16.
+/// Extra bytes that count for each change of schema. A run then has few enough schemas to number them in 16 bits.
 const KIND_OVERHEAD: usize = 1 << 10;
-/// So many batches are copied into one, because each takes memory of its own.
+/// After this many batches, they are merged into one. Many tiny batches would take far more memory than their rows.
 const MAX_LOOSE_BLOCKS: usize = 128;
 
 /// Writes rows with their keys. Its blocks do not depend on how the rows were divided into batches.
@@ -127,7 +127,7 @@ fn copied(rows: &[Entry], blocks: &[Arc<Held>]) -> Result<Arc<Held>, String> {
 
 /// The keys of `count` rows that are evenly spread over a run. `shift` varies the choice.
 fn sample(run: &Held, shift: usize, count: usize) -> Items {
-    // A large prime, so that the samples do not follow the order of their blocks.
+    // Multiplying by a large prime scatters the start, so that each block samples different rows of the run.
     const STEP: usize = 7919;
 
     let mut keys = Items::default();

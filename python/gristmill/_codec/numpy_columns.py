@@ -64,7 +64,10 @@ def array_for(column: pa.Array) -> np.ndarray:
 
 
 def can_be_stacked(lists: pa.Array) -> bool:
-    """Whether lists of a fixed size fit into one array, without other rules of arithmetic."""
+    """Whether lists of a fixed size can become one array with an extra dimension.
+
+    Narrow integers with a missing item cannot: all rows would turn into Python's integers.
+    """
     if lists.null_count:
         return False
 
@@ -107,7 +110,7 @@ def lacks_numbers(column: pa.Array) -> np.ndarray:
     import numpy
 
     name = name_of(column.type)
-    # A missing list of a fixed size may still have its items, as missing ones.
+    # A missing list of a fixed size still has slots for its items, and those may be null.
     if name in (*NUMBERS, "fixed_size_list") and column.null_count:
         found = nulls_of(column)
     else:
@@ -125,7 +128,7 @@ def lacks_numbers(column: pa.Array) -> np.ndarray:
 
 
 def as_entries(maps: pa.Array) -> pa.Array:
-    """Views maps as lists of structs."""
+    """Reinterprets a column of maps as lists of (key, value) structs, without copying."""
     import pyarrow
 
     return maps.view(pyarrow.list_(maps.type.field(0)))

@@ -89,7 +89,7 @@ impl User {
             self.expect_audit("Users/SetPolicy", &format!("registration={registration}"));
             let policy = self.granted(&Me, api::PolicyRequest {}).await?;
             let answer = self.attempt(&Me, request.clone()).await?;
-            // Registrations are limited, and those count too that are repeated because the store is away.
+            // Retries during an outage of the store count towards the rate limit of registrations.
             if let Err((Limit, why)) = &answer
                 && self.users.cluster.causes.touch_now(&[Cause::Store])
             {

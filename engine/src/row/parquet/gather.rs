@@ -17,7 +17,7 @@ use super::packed::{columns_of, restored};
 
 /// The bytes that count for the offset of a cell of variable size.
 const OFFSET_BYTES: usize = 4;
-/// Rows are copied in ranges if those have this many rows on average.
+/// Copying ranges of adjacent rows is used instead of copying single rows if the average range is this long.
 const MIN_RANGE_ROWS: usize = 32;
 
 /// A batch that is prepared for [`Source::gather`].
@@ -132,7 +132,8 @@ impl Source {
     }
 }
 
-/// The rows as ranges of their sources, unless those are too short to be worth it.
+/// Groups adjacent rows into ranges, each with the index of its source. `None` if the average range is shorter than
+/// [`MIN_RANGE_ROWS`].
 fn long_ranges(rows: &[(usize, usize)]) -> Option<Vec<(usize, Range<usize>)>> {
     let max_ranges = rows.len().div_ceil(MIN_RANGE_ROWS);
     let mut ranges = Vec::new();

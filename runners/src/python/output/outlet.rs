@@ -87,7 +87,8 @@ impl Outlet {
         Self { end, encoder, number, census, inference, totals, needed_columns, ..Self::default() }
     }
 
-    /// Prepares the outlet for the sort that reads its records, if there is one. It drops those that are not `needed`.
+    /// If a sort reads the task's output, `descends` is its direction. The outlet then encodes keys for that sort, and
+    /// drops the records that are not `needed`.
     pub(crate) fn for_sort(self, descends: Option<Descends>, needed: Option<Needed>) -> Self {
         let Some(descends) = descends else { return self };
         let ties = if matches!(needed, Some(Needed::Firsts)) { Ties::First } else { Ties::Keep };

@@ -10,7 +10,7 @@ use crate::python::codec::key;
 use crate::python::codec::marshal::{Reader, begin, mark};
 use crate::python::codec::pairs::{self, DAMAGED};
 
-/// In a key of `distinct`, a digest stands for all bytes after these.
+/// `distinct` keeps this many bytes of a key, and replaces the rest with their SHA-256 digest.
 const MAX_DISTINCT_BYTES: usize = 96;
 
 /// Whether a sort is in descending order: for whole keys, or for each item of keys that are tuples.
@@ -88,7 +88,7 @@ impl SortKeys {
         }
     }
 
-    /// Appends the sort bytes of a key.
+    /// Converts a marshalled key to bytes that compare in the sort's order, and appends them to `sorted`.
     pub(crate) fn encode(&mut self, key: &[u8], sorted: &mut Vec<u8>) -> Result<(), Message> {
         let start = sorted.len();
         self.descends.encode(key::without_original(key), &mut self.tuple, sorted).ok_or(pairs::TOO_LARGE)?;
