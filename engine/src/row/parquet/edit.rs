@@ -84,7 +84,7 @@ fn nested(kind: &str, bytes: &[u8], levels: &[Level], nulls: Option<NullBuffer>)
     })
 }
 
-fn size_of_cells(array: &dyn Array) -> usize {
+pub(super) fn size_of_cells(array: &dyn Array) -> usize {
     array.to_data().get_slice_memory_size().unwrap_or(0)
 }
 

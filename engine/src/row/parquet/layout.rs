@@ -7,11 +7,10 @@ use arrow_array::*;
 use arrow_schema::{ArrowError, DataType, Field, FieldRef, Metadata, Schema, TimeUnit};
 
 use super::batch::assembled;
-use super::categories::narrow_limit;
-use super::chunk::DictionaryChunk;
 use super::dictionary::{categories, encoded};
 use super::metadata::restored;
 use super::packed::empty_column;
+use super::write::categories::{is_categorical, narrow_limit};
 use super::{Batch, build, depth, lists, values};
 use crate::error::Message;
 use crate::row::Value;
@@ -43,7 +42,7 @@ impl Declared {
         }
 
         let can_be_written = |values: &&ArrayRef| {
-            DictionaryChunk::takes(data_type) && narrow_limit(data_type).is_none_or(|limit| values.len() <= limit)
+            is_categorical(data_type) && narrow_limit(data_type).is_none_or(|limit| values.len() <= limit)
         };
         let categories = categories(field, array).filter(can_be_written).cloned();
         Some(Self { field: with_usual_names(field), categories })
@@ -124,7 +123,7 @@ impl Declared {
 
 /// Renames the inner fields of lists and maps to the names in the Parquet standard. Libraries use different names.
 ///
-/// Also clears the ordered flag of dictionaries, because only a [`DictionaryChunk`] preserves their order.
+/// Also clears the ordered flag of dictionaries, because a file keeps only the order of [categoricals](is_categorical).
 fn with_usual_names(field: &FieldRef) -> FieldRef {
     let named = |field: &FieldRef, name| {
         let field = with_usual_names(field);

@@ -1,29 +1,24 @@
 //! Arrow batches and Parquet files, built on the `arrow-*` and `parquet` crates. Without the `parquet` feature,
 //! `absent` replaces this module.
 //!
-//! `read` decodes the row groups of a file into batches (`batch`). `values` converts cells to values, and `build`
-//! converts values to arrays. `layout` converts batches to the schema of an output. `write` encodes them, and uses
-//! `chunk` for dictionary columns. `categories` detects when a row group must end because a dictionary would outgrow
-//! its indices. `packed` splits a batch into rows, `groups` splits it by key, and `gather` and `edit` build
-//! batches from other batches. `dictionary`, `metadata` and `partition` preserve a table's dictionaries, metadata and
-//! partition values. `evolve` adds columns to a table. `float_order` keeps files
-//! with floats readable for older tools. `geo` knows the metadata of GeoParquet, and `outline` finds the columns of rows.
-//! `typed` builds columns whose types are given. `annotations` keeps the logical types that Arrow lacks, `extensions`
-//! gives tensors their shape, and `class_labels` keeps the class names of Hugging Face with their column. `lists`
-//! unites the kinds of lists, and `depth` bounds their nesting.
+//! `read` decodes the row groups of a file into batches (`batch`), and `write` encodes them. `values` converts cells to
+//! values, and `build` converts values to arrays. `layout` converts batches to the schema of an output. `packed` splits
+//! a batch into rows, `groups` splits it by key, and `gather` and `edit` build batches from other batches.
+//! `dictionary`, `metadata` and `partition` preserve a table's dictionaries, metadata and partition values. `evolve`
+//! adds columns to a table. `geo` knows the metadata of GeoParquet, and `outline` finds the columns of rows. `typed`
+//! builds columns whose types are given. `annotations` keeps the logical types that Arrow lacks, `extensions` gives
+//! tensors their shape, and `class_labels` keeps the class names of Hugging Face with their column. `lists` unites the
+//! kinds of lists, and `depth` bounds their nesting.
 
 mod annotations;
 mod batch;
 mod build;
-mod categories;
-mod chunk;
 mod class_labels;
 mod depth;
 mod dictionary;
 mod edit;
 mod evolve;
 mod extensions;
-mod float_order;
 mod gather;
 pub(crate) mod geo;
 mod groups;

@@ -12,8 +12,8 @@ use arrow_array::{Array, RecordBatch};
 use arrow_buffer::ArrowNativeType;
 use arrow_schema::{DataType, Field};
 
-use super::chunk::DictionaryChunk;
-use super::values;
+use super::values::holds_bytes;
+use crate::row::parquet::values;
 
 /// For each dictionary with 8-bit or 16-bit indices, in schema order, the set of its values so far, encoded.
 #[derive(Default)]
@@ -31,10 +31,9 @@ impl Categories {
                 let seen = &mut self.0[position];
                 position += 1;
 
-                // A `DictionaryChunk` keeps a dictionary's unused values if the index type can address them all. In
+                // The writer keeps a dictionary's unused values if the index type can address them all. In
                 // that case count them too.
-                let is_whole =
-                    DictionaryChunk::takes(column.data_type()) && array.as_any_dictionary().values().len() <= limit;
+                let is_whole = is_categorical(column.data_type()) && array.as_any_dictionary().values().len() <= limit;
                 add_values(field, array, is_whole, seen)?;
                 if seen.len() > limit {
                     return Err(format!("column {} has more than {limit} categories in one row", column.name()));
@@ -73,7 +72,7 @@ fn add_values(field: &Field, array: &dyn Array, is_whole: bool, seen: &mut BTree
 ///
 /// The `parquet` crate requires that the count itself fits the index type: see `set_dict` in
 /// `byte_array_dictionary.rs`.
-pub(super) fn narrow_limit(data_type: &DataType) -> Option<usize> {
+pub(crate) fn narrow_limit(data_type: &DataType) -> Option<usize> {
     let DataType::Dictionary(index, _) = data_type else { return None };
     match **index {
         DataType::Int8 => Some(i8::MAX as usize),
@@ -119,4 +118,9 @@ fn visit_narrow_dictionaries(field: &Field, array: &dyn Array, visit: &mut Visit
         }
         _ => Ok(()),
     }
+}
+
+/// Whether this is a dictionary of text or bytes, whose order and unused values a file keeps.
+pub(crate) fn is_categorical(data_type: &DataType) -> bool {
+    matches!(data_type, DataType::Dictionary(_, categories) if holds_bytes(categories))
 }

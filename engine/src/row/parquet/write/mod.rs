@@ -1,26 +1,41 @@
 //! Writes rows and batches to a Parquet file. The boundaries of row groups depend only on the data, so the file is the
 //! same on every machine.
+//!
+//! `column` chooses the writer of each column. For the common types, `levels` takes it apart into leaves, and `chunk`
+//! writes each as pages, from `values`, `interner`, `runs` and `bounds`. `categories` detects when a row group must end
+//! because a dictionary would outgrow its indices. `float_order` keeps files with floats readable for older tools.
+
+mod bounds;
+pub(super) mod categories;
+mod chunk;
+mod column;
+mod float_order;
+mod interner;
+mod levels;
+mod runs;
+#[cfg(test)]
+mod tests;
+mod values;
 
 use std::io::{self, Write};
 
-use arrow_array::{ArrayRef, RecordBatch};
-use arrow_schema::{Field, FieldRef, Schema, SchemaRef};
+use arrow_array::RecordBatch;
+use arrow_schema::SchemaRef;
 use parquet::arrow::ArrowWriter;
-use parquet::arrow::arrow_writer::{ArrowColumnWriter, ArrowWriterOptions, compute_leaves};
+use parquet::arrow::arrow_writer::ArrowWriterOptions;
 use parquet::basic::Compression as Codec;
 use parquet::errors::ParquetError;
 use parquet::file::metadata::KeyValue;
 use parquet::file::properties::{DEFAULT_MAX_ROW_GROUP_ROW_COUNT as GROUP_ROWS, WriterProperties};
-use parquet::file::writer::{SerializedFileWriter, SerializedRowGroupWriter};
-use parquet::schema::types::ColumnDescPtr;
+use parquet::file::writer::SerializedFileWriter;
+use parquet::schema::types::{ColumnDescPtr, SchemaDescriptor};
 
-use super::categories::{Categories, narrow_limit};
-use super::chunk::DictionaryChunk;
-use super::dictionary::trimmed;
-use super::float_order::{Destination, drop_bounds_with_nan};
 use super::{Batch, Layout, annotations, partition};
 use crate::codec::Compression;
 use crate::row::Value;
+use categories::Categories;
+use column::ColumnWriter;
+use float_order::Destination;
 
 /// Buffered rows are encoded as a batch once they reach this many bytes.
 const BATCH_BYTES: usize = 1 << 20;
@@ -47,70 +62,13 @@ fn arrow_writer<W: Write + Send>(
     ArrowWriter::try_new_with_options(destination, schema, options)
 }
 
-/// The writers of one column in the open row group.
-enum Chunks {
-    /// A writer for each of its leaves.
-    Plain(Vec<ArrowColumnWriter>),
-    Dictionary(DictionaryChunk, ColumnDescPtr),
-}
-
-impl Chunks {
-    fn new(field: &FieldRef, properties: &WriterProperties) -> Result<Self, ParquetError> {
-        // The `parquet` crate creates the writers for all columns of a file at once, so take them from a dummy file
-        // with only this column.
-        let schema = Schema::new([field.clone()]);
-        let dummy = arrow_writer(io::sink(), schema.into(), properties)?;
-        let (file, factory) = dummy.into_serialized_writer()?;
-        if DictionaryChunk::takes(field.data_type()) {
-            Ok(Self::Dictionary(DictionaryChunk::default(), file.schema_descr().column(0)))
-        } else {
-            let row_group = 0;
-            factory.create_column_writers(row_group).map(Self::Plain)
-        }
+/// The leaves of each column.
+fn leaves_by_column(schema: &SchemaDescriptor) -> Vec<Vec<ColumnDescPtr>> {
+    let mut columns = vec![Vec::new(); schema.root_schema().get_fields().len()];
+    for (n, leaf) in schema.columns().iter().enumerate() {
+        columns[schema.get_column_root_idx(n)].push(leaf.clone());
     }
-
-    fn add(&mut self, field: &Field, array: &ArrayRef) -> Result<(), ParquetError> {
-        match self {
-            Self::Plain(writers) => {
-                for (writer, leaf) in writers.iter_mut().zip(compute_leaves(field, array)?) {
-                    writer.write(&leaf)?;
-                }
-                Ok(())
-            }
-            Self::Dictionary(chunk, _) => {
-                let limit = narrow_limit(field.data_type()).unwrap_or(usize::MAX);
-                chunk.add(field, &trimmed(field, array)?, limit)
-            }
-        }
-    }
-
-    fn close(
-        self,
-        properties: &WriterProperties,
-        group: &mut SerializedRowGroupWriter<'_, impl Write + Send>,
-    ) -> Result<(), ParquetError> {
-        match self {
-            Self::Plain(writers) => {
-                for writer in writers {
-                    let mut chunk = writer.close()?;
-                    drop_bounds_with_nan(chunk.close_mut())?;
-                    chunk.append_to_row_group(group)?;
-                }
-                Ok(())
-            }
-            Self::Dictionary(chunk, column) => {
-                let codec = properties.compression(column.path());
-                chunk.close(column, codec, group)
-            }
-        }
-    }
-
-    fn encoded_size(&self) -> usize {
-        match self {
-            Self::Plain(writers) => writers.iter().map(ArrowColumnWriter::get_estimated_total_bytes).sum(),
-            Self::Dictionary(chunk, _) => chunk.size(),
-        }
-    }
+    columns
 }
 
 /// Writer of one file.
@@ -118,8 +76,9 @@ pub(crate) struct Writer<W: Write + Send> {
     layout: Layout,
     file: SerializedFileWriter<Destination<W>>,
     properties: WriterProperties,
-    /// The chunks of the open row group, and its number of rows.
-    chunks: Vec<Chunks>,
+    leaves: Vec<Vec<ColumnDescPtr>>,
+    /// The columns of the open row group, and its number of rows.
+    columns: Vec<ColumnWriter>,
     group_rows: usize,
     /// The batches of that group, if the table is [`WIDE`].
     waiting: Vec<RecordBatch>,
@@ -151,9 +110,10 @@ impl<W: Write + Send> Writer<W> {
 
         Ok(Self {
             layout,
+            leaves: leaves_by_column(file.schema_descr()),
             file,
             properties,
-            chunks: Vec::new(),
+            columns: Vec::new(),
             group_rows: 0,
             waiting: Vec::new(),
             rows: Vec::new(),
@@ -182,7 +142,7 @@ impl<W: Write + Send> Writer<W> {
     /// An estimate of the file's size in bytes. It is an overestimate, because unfinished pages are counted
     /// uncompressed.
     pub(crate) fn size(&self) -> u64 {
-        let encoded: usize = self.chunks.iter().map(Chunks::encoded_size).sum();
+        let encoded: usize = self.columns.iter().map(ColumnWriter::encoded_size).sum();
         let waiting = if self.waiting.is_empty() { 0 } else { self.group_bytes };
         (self.file.bytes_written() + encoded + waiting + self.rows.len()) as u64
     }
@@ -201,7 +161,7 @@ impl<W: Write + Send> Writer<W> {
     pub(crate) fn write(&mut self, batch: &Batch) -> io::Result<()> {
         self.write_rows()?;
         self.encode(&batch.arrow)?;
-        let encoded: usize = self.chunks.iter().map(Chunks::encoded_size).sum();
+        let encoded: usize = self.columns.iter().map(ColumnWriter::encoded_size).sum();
         if encoded >= ENCODED_BYTES || self.group_bytes >= GROUP_BYTES {
             self.end_group()?;
         }
@@ -240,12 +200,14 @@ impl<W: Write + Send> Writer<W> {
             return Ok(());
         }
 
-        if self.chunks.is_empty() {
-            self.chunks = fields.iter().map(|field| Chunks::new(field, &self.properties)).collect::<Result<_, _>>()?;
+        if self.columns.is_empty() {
+            for (field, leaves) in fields.iter().zip(&self.leaves) {
+                self.columns.push(ColumnWriter::new(field, leaves, &self.properties)?);
+            }
         }
 
-        for ((chunks, field), array) in self.chunks.iter_mut().zip(fields).zip(batch.columns()) {
-            chunks.add(field, array)?;
+        for ((column, field), array) in self.columns.iter_mut().zip(fields).zip(batch.columns()) {
+            column.add(field, array)?;
         }
         Ok(())
     }
@@ -278,18 +240,18 @@ impl<W: Write + Send> Writer<W> {
         }
         self.group_rows = 0;
 
-        let mut open = self.chunks.drain(..);
+        let mut open = self.columns.drain(..);
         let waiting = std::mem::take(&mut self.waiting);
         let mut group = self.file.next_row_group().map_err(to_io_error)?;
         for (n, field) in self.layout.schema.fields().iter().enumerate() {
-            let mut chunks = match open.next() {
-                Some(chunks) => chunks,
-                None => Chunks::new(field, &self.properties).map_err(to_io_error)?,
+            let mut column = match open.next() {
+                Some(column) => column,
+                None => ColumnWriter::new(field, &self.leaves[n], &self.properties).map_err(to_io_error)?,
             };
             for batch in &waiting {
-                chunks.add(field, batch.column(n)).map_err(to_io_error)?;
+                column.add(field, batch.column(n)).map_err(to_io_error)?;
             }
-            chunks.close(&self.properties, &mut group).map_err(to_io_error)?;
+            column.close(&mut group).map_err(to_io_error)?;
         }
 
         group.close().map_err(to_io_error)?;
