@@ -55,7 +55,12 @@ fn descend(field: &Field, mut array: ArrayRef, mut levels: Levels, leaves: &mut 
             return Err(ParquetError::General(format!("column {name} has a missing value, but is not nullable")));
         }
         levels.end_missing(nulls.iter());
-        array = filter(&array, &BooleanArray::new(nulls.into_inner(), None))?;
+        array = if nulls.null_count() == array.len() {
+            // An empty result of `filter` would lack the categories.
+            array.slice(0, 0)
+        } else {
+            filter(&array, &BooleanArray::new(nulls.into_inner(), None))?
+        };
     }
     levels.max_definition += u8::from(field.is_nullable());
 

@@ -178,7 +178,8 @@ fn only_repeated_values_get_a_dictionary() {
 
 #[test]
 fn a_page_without_values_may_precede_the_dictionary() {
-    let mut lists = ListBuilder::new(Int32Builder::new());
+    let item = Field::new("element", arrow_schema::DataType::Int32, true);
+    let mut lists = ListBuilder::new(Int32Builder::new()).with_field(item);
     for row in 0..60_000 {
         lists.append_value((row >= 30_000).then_some(Some(row % 5)));
     }
