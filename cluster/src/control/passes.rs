@@ -99,8 +99,7 @@ impl<'s> Steps<'s> {
 
     /// Given the spec of a pass, returns the name of the step source (an input or an earlier step) that the pass reads.
     pub(crate) fn source_of(&self, pass: &JobSpec) -> Option<&str> {
-        let flag = pass.app.as_ref()?.arguments.first()?;
-        let pass: Pass = flag.strip_prefix("--pass=")?.parse().ok()?;
+        let pass = pass_of(pass)?;
         let step = self.graph.steps.get(pass.step)?;
         let source = step.sources.get(pass.source)?;
         Some(&source.name)
@@ -169,17 +168,17 @@ impl<'s> Steps<'s> {
         let traces_inputs = !self.spec.only_new.is_empty() && pass.is_only();
         app.arguments.insert(0, if traces_inputs { pass.tracing_flag() } else { pass.flag() });
 
+        let dataset = |name: &String| {
+            let parent_folder = progress.folder_of(name).unwrap_or(datasets);
+            below(parent_folder, name) + "/"
+        };
+        spec.inputs = pass.reads.iter().map(dataset).collect();
         match *input {
             Some(index) => {
-                spec.inputs.clone_from(&self.inputs[index]);
+                spec.inputs.extend_from_slice(&self.inputs[index]);
                 spec.format = self.graph.inputs[index].format.clone().unwrap_or(spec.format);
             }
             None => {
-                let dataset = |name: &String| {
-                    let parent_folder = progress.folder_of(name).unwrap_or(datasets);
-                    below(parent_folder, name) + "/"
-                };
-                spec.inputs = pass.reads.iter().map(dataset).collect();
                 spec.format.clear();
                 spec.encoding.clear();
             }
@@ -202,6 +201,17 @@ impl<'s> Steps<'s> {
         }
         spec
     }
+}
+
+fn pass_of(spec: &JobSpec) -> Option<Pass> {
+    let flag = spec.app.as_ref()?.arguments.first()?;
+    flag.strip_prefix("--pass=")?.parse().ok()
+}
+
+/// Divides the inputs in the spec of a pass into its datasets, and the patterns of the job's input that it reads.
+pub(crate) fn split_inputs(spec: &JobSpec) -> (&[String], &[String]) {
+    let dataset_count = pass_of(spec).map_or(0, |pass| pass.reads.len());
+    spec.inputs.split_at(dataset_count.min(spec.inputs.len()))
 }
 
 /// The outcome of a plain job or a pass, from its [marked status](Job::marked_status).

@@ -230,6 +230,7 @@ impl Chain {
             name: name(origin).unwrap_or_default(),
             maps: untyped.is_some_and(|source| source.map.is_some()),
             is_lookup: untyped.is_none(),
+            is_streamed: false,
         };
 
         let step = |code: &Code| Step {

@@ -14,7 +14,7 @@ pub const COLUMNS: &str = "columns";
 
 /// A step that maps one source.
 fn step(name: String, source: &str, reduces: bool) -> Step {
-    let sources = vec![Source { name: source.into(), maps: true, is_lookup: false }];
+    let sources = vec![Source { name: source.into(), maps: true, is_lookup: false, is_streamed: false }];
     Step { name, sources, reduces, repeat: None, join: None }
 }
 

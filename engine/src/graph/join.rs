@@ -31,8 +31,12 @@ impl Join {
     pub fn broadcast(self, bytes: [u64; 2]) -> Option<usize> {
         let smaller = if bytes[1] <= bytes[0] { 1 } else { 0 };
         let side = self.only_broadcast().unwrap_or(smaller);
-        let fits = bytes[side] <= knob!(MAX_BROADCAST, 0, 4096);
-        if fits { Some(side) } else { None }
+        if self.may_broadcast(side, bytes[side]) { Some(side) } else { None }
+    }
+
+    /// Whether this source may be broadcast if it takes so many bytes in memory.
+    pub(super) fn may_broadcast(self, side: usize, bytes: u64) -> bool {
+        self.only_broadcast().is_none_or(|only| only == side) && bytes <= knob!(MAX_BROADCAST, 0, 4096)
     }
 
     /// For an outer join, the only source that may be broadcast: the source whose unmatched pairs are dropped. Each

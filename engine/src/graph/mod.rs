@@ -78,6 +78,10 @@ pub struct Source {
     /// Whether it is the small side of a broadcast join: loaded into memory instead of being mapped.
     #[serde(default)]
     pub is_lookup: bool,
+    /// For an input that is the first source of a [`Step::join`]: whether its map only stores it. If the second source
+    /// can be broadcast, the join then reads the input itself.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_streamed: bool,
 }
 
 /// How often a step runs.
@@ -169,6 +173,14 @@ impl Graph {
         let may_join = step.sources.len() == 2 && !maps_one_source;
         if step.join.is_some() && !may_join {
             return Err("has a join function, so it must read two inputs".into());
+        }
+
+        for (n, source) in step.sources.iter().enumerate() {
+            let is_first_input = n == 0 && self.input(&source.name).is_some();
+            let may_stream = is_first_input && step.join.is_some() && step.repeat.is_none();
+            if source.is_streamed && !may_stream {
+                return Err("can stream only an input that is the first source of a join".into());
+            }
         }
 
         let Some(repeat) = &step.repeat else { return Ok(()) };
@@ -390,6 +402,7 @@ pub(crate) mod tests {
                 name: word.trim_end_matches(['*', '?']).into(),
                 maps: word.ends_with('*'),
                 is_lookup: word.ends_with('?'),
+                is_streamed: false,
             };
             Step {
                 name: name.trim_start_matches('-').into(),

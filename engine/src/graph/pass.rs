@@ -20,7 +20,7 @@ pub struct Pass {
     pub work: Work,
     /// Index of the step's source that the pass maps.
     pub source: usize,
-    /// Names of the folders of the datasets that it reads. Empty if it reads an input of the job.
+    /// Names of the folders of the datasets that it reads. See also [`Pass::reads_input`].
     pub reads: Vec<String>,
     /// The kind of output that it writes.
     pub writes: Writes,
@@ -44,7 +44,7 @@ pub enum Work {
     Compare,
     /// Writes a dataset as text.
     Write,
-    /// Joins two datasets without a shuffle: reads one, and looks up its keys in the other.
+    /// Joins two sources without a shuffle: reads one, and looks up its keys in the other.
     Probe,
 }
 
@@ -79,7 +79,13 @@ impl Pass {
         self.reads.iter().position(|name| name == folder)
     }
 
-    /// The index in [`Pass::reads`] of the dataset that is looked up, if the pass is a [`Work::Probe`].
+    /// Whether it reads an input of the job. A [`Work::Probe`] then also reads the dataset in which it looks up keys.
+    pub fn reads_input(&self) -> bool {
+        self.reads.len() == usize::from(self.work == Work::Probe)
+    }
+
+    /// The index of the step's source that is looked up, if the pass is a [`Work::Probe`]. Unless the pass
+    /// [reads an input](Pass::reads_input), that is also its index in [`Pass::reads`].
     pub fn broadcast(&self) -> Option<usize> {
         if self.work != Work::Probe {
             return None;

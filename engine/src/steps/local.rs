@@ -163,19 +163,17 @@ struct Passes<'p> {
 
 impl Passes<'_> {
     fn pass(&mut self, call: &Call) -> Result<Report, Error> {
-        let LocalJob { steps, inputs, options: job_options, keep, .. } = self.job;
+        let LocalJob { steps, inputs: job_inputs, options: job_options, keep, .. } = self.job;
         let job = (steps.job)(&call.pass).map_err(Error::Usage)?;
         let skip_bad_records = job_options.skip_bad_records.saturating_sub(self.report.bad_records);
         let mut options = Options { format: None, encoding: None, skip_bad_records, ..Options::clone(job_options) };
-        let inputs = match call.input {
-            Some(n) => {
-                let input_format = steps.graph.inputs[n].format().map_err(Error::Usage)?;
-                options.format = input_format.or(job_options.format);
-                options.encoding = job_options.encoding;
-                inputs[n].clone()
-            }
-            None => self.parts(&call.pass.reads)?,
-        };
+        let mut inputs = self.parts(&call.pass.reads)?;
+        if let Some(n) = call.input {
+            let input_format = steps.graph.inputs[n].format().map_err(Error::Usage)?;
+            options.format = input_format.or(job_options.format);
+            options.encoding = job_options.encoding;
+            inputs.extend_from_slice(&job_inputs[n]);
+        }
 
         let in_memory = self.in_memory();
         let bytes = inputs.iter().map(|input| input.len).sum();

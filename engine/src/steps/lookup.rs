@@ -151,6 +151,10 @@ impl Tasks for LookupJob {
             }
         }
         let mut plan = self.unloaded.require_tasks()?.divide(&listing, options, target)?;
+        if plan.tasks.is_empty() && plan.parts == 0 {
+            // An output has at least one part, and its task loads the table like any other.
+            plan.tasks.push(Vec::new());
+        }
 
         for ranges in &mut plan.tasks {
             for range in ranges.iter_mut() {

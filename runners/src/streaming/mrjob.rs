@@ -209,7 +209,7 @@ impl Description {
         let name = |n: usize| if n == 0 { "input".to_string() } else { n.to_string() };
         let step = |(n, step): (usize, &StepDescription)| Step {
             name: name(n + 1),
-            sources: vec![Source { name: name(n), maps: true, is_lookup: false }],
+            sources: vec![Source { name: name(n), maps: true, is_lookup: false, is_streamed: false }],
             reduces: step.reducer.is_some() || step.combiner.is_some(),
             repeat: None,
             join: None,

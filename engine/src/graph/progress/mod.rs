@@ -2,7 +2,8 @@
 //! repeated step ends, and when a dataset is no longer needed, for one machine and for clusters alike.
 //!
 //! A step with one source is one pass, even if it looks up keys in a second source. A join maps each source into a
-//! dataset, and joins the datasets in another pass. That pass needs no shuffle if one dataset can be broadcast. In a
+//! dataset, and joins the datasets in another pass. That pass needs no shuffle if one dataset can be broadcast. A
+//! [streamed](super::Source::is_streamed) source is mapped last, and not at all if the other is broadcast. In a
 //! repeated join only the last source changes between rounds, so the other sources are mapped only once.
 //!
 //! Clusters store a [`Progress`] between passes, so later releases must be able to read its serialized form.
@@ -26,7 +27,7 @@ pub struct Call {
     pub pass: Pass,
     /// A human-readable name with its step and round.
     pub label: String,
-    /// The index of the job input that the pass reads. `None` if it reads datasets.
+    /// The index of the job input that the pass reads. `None` if it reads only datasets.
     pub input: Option<usize>,
     /// Name of the folder that the pass writes. Unused if the pass [is the last](Call::is_last).
     pub folder: String,
@@ -454,8 +455,11 @@ impl Calls<'_> {
             None => (Work::Reduce, 0),
         };
 
-        for (index, joined) in step.sources.iter().enumerate() {
-            let needs_map_pass = work == Work::Reduce && joined.maps;
+        let mut joined_sources: Vec<_> = step.sources.iter().enumerate().collect();
+        joined_sources.sort_by_key(|(_, joined)| joined.is_streamed);
+        for (index, joined) in joined_sources {
+            let is_probed = joined.is_streamed && self.broadcast(step, &sources, writes).is_some();
+            let needs_map_pass = work == Work::Reduce && joined.maps && !is_probed;
             if !needs_map_pass {
                 continue;
             }
@@ -536,8 +540,11 @@ impl Calls<'_> {
             return None;
         }
 
-        let [Data::Dataset(left), Data::Dataset(right)] = sources else { return None };
-        join.broadcast([*sizes.get(left)?, *sizes.get(right)?])
+        match sources {
+            [Data::Dataset(left), Data::Dataset(right)] => join.broadcast([*sizes.get(left)?, *sizes.get(right)?]),
+            [Data::Input(_), Data::Dataset(right)] if join.may_broadcast(1, *sizes.get(right)?) => Some(1),
+            _ => None,
+        }
     }
 
     fn add(&mut self, plan: Plan, data: &[Data]) {

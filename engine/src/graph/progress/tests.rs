@@ -80,6 +80,33 @@ fn each_round_of_a_join_broadcasts_the_source_that_is_smaller_then() {
 }
 
 #[test]
+fn a_streamed_input_is_stored_only_if_the_other_source_cannot_be_broadcast() {
+    let passes = |join: Join, sizes: [u64; 2]| {
+        let mut graph = graph("x y | a=x*,y*");
+        graph.steps[0].join = Some(join);
+        graph.steps[0].sources[0].is_streamed = true;
+        graph.check().unwrap();
+
+        let mut progress = Progress::new(false);
+        let mut lines = Vec::new();
+        while let Some(Call { pass, input, .. }) = progress.next(&graph) {
+            assert_eq!(pass.reads_input(), input.is_some());
+            lines.push(format!("{:?} {} {:?}", pass.work, pass.source, pass.reads));
+            progress.advance(&graph, &Outcome { bytes: sizes[pass.source], ..Outcome::default() });
+            progress.take_obsolete(&graph);
+        }
+        lines.join(", ")
+    };
+
+    let large = 70 << 20;
+    let both = r#"["0-0-map0", "0-1-map1"]"#;
+    assert_eq!(passes(Join::Inner, [large, 5]), r#"Map 1 [], Probe 0 ["0-1-map1"]"#);
+    assert_eq!(passes(Join::Inner, [5, large]), format!("Map 1 [], Map 0 [], Probe 1 {both}"));
+    assert_eq!(passes(Join::Left, [5, large]), format!("Map 1 [], Map 0 [], Reduce 0 {both}"));
+    assert_eq!(passes(Join::Right, [large, 5]), format!("Map 1 [], Map 0 [], Reduce 0 {both}"));
+}
+
+#[test]
 fn rounds_end_when_nothing_changes_or_at_their_limit() {
     let rounds = |until: Until, last_change| {
         let progress = driven("in | a=in* | b=a*!4", Some(until), last_change, false).1;

@@ -20,7 +20,7 @@ use super::MasterEnv;
 use super::operations::{Operations, never, step_failed};
 use crate::control::job::Job;
 use crate::control::master::EffectError;
-use crate::control::passes::{Steps, is_within};
+use crate::control::passes::{Steps, is_within, split_inputs};
 use crate::control::{commit, ids, spec};
 use crate::node::objects;
 use crate::store::{Kind, Meta, Name, Store as _};
@@ -28,7 +28,7 @@ use crate::store::{Kind, Meta, Name, Store as _};
 type Listed = Result<Vec<wire::PlannedObject>, EffectError>;
 
 impl<E: MasterEnv> Operations<E> {
-    /// The objects that a job or a pass reads, in the order of their names.
+    /// The objects that a job or a pass reads, in the order of their names. Those of datasets follow those of an input.
     pub(super) async fn inputs(&self, job: &Job) -> Listed {
         let state = self.state();
         let patterns = &job.spec.inputs;
@@ -48,9 +48,10 @@ impl<E: MasterEnv> Operations<E> {
         // pass names as its source: the inputs may differ in which file names they hide, or in whether they read only
         // new objects.
         let source = steps.as_ref().and_then(|steps| steps.source_of(&job.spec));
+        let (datasets, read_patterns) = split_inputs(&job.spec);
         let mut input_number = None;
         for (number, &(input, input_patterns)) in inputs.iter().enumerate() {
-            if input_patterns != patterns {
+            if input_patterns != read_patterns {
                 continue;
             }
             if source == Some(input) {
@@ -76,7 +77,12 @@ impl<E: MasterEnv> Operations<E> {
         for (n, (input, patterns)) in inputs.into_iter().enumerate() {
             self.store_list(&name(n), parent, input, patterns).await?;
         }
-        self.stored_list(&name(input_number)).await
+
+        let mut listed = self.stored_list(&name(input_number)).await?;
+        if !datasets.is_empty() {
+            listed.extend(planned(self.find(datasets, Hidden::Hadoop).await?));
+        }
+        Ok(listed)
     }
 
     /// Lists an input of a job with steps, and stores the list, prefixed with its digest. Does nothing if it is already
