@@ -11,7 +11,6 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from gristmill._codec.cast_columns import cast_column
 from gristmill._codec.conversions import converter
 from gristmill._dataset.cast_types import target_of
 
@@ -61,7 +60,10 @@ COLUMNS = [
     pa.array([0, -129, 255, 2**53 + 1, -(2**63)]),
     pa.array([2**64 - 1, 1], pa.uint64()),
     pa.array([0.5, -0.4, 1.5, 127.5, 65520.0, 2.0**63, -(2.0**63), 1e300, NAN, float("inf"), 1 + 2**-11 + 2**-30]),
+    pa.array([-0.0, 5e-324, 9.5e-5, 1e-4, 1e15, 9999999999999998.0, 1e16, -1.25e100]),
     pa.array([True, False]),
+    pa.array([" 7\u00a0", "\x1c7", "1_0", ".5", "5.", "-Infinity", "1e999", "NO", "99999999999999999999", "e"]),
+    pa.array(["2026-03-01T10:00:00Z", "2026-03-01Z", "2026-03-01 10:00:00.", "2026-03-01 10:00:00.1234567", "2026-03-01T10:00"]),
     pa.array(
         ["7", "-0", "007", "300", "+1", "0x10", "1.5", "1e40", "nan", "t", "", "٣", "2026-03-01", "2026-02-30", "0000-01-01", "23:59:59.5"]
     ),
@@ -108,16 +110,20 @@ def test_a_column_gives_what_its_values_give(type_: pa.DataType) -> None:
     target = target_of(type_)
     convert = converter("v", target, is_strict=False)
     plain_type = {"float": pa.float64(), "text": pa.string()}.get(target.kind, type_)
+    length = max(map(len, COLUMNS)) + 1
+    pieces = []
     for column in COLUMNS:
-        # A value that pyarrow refuses sends its whole column the slow way, so each is also cast alone.
-        pieces = [column.take(pa.array([None, n, n], pa.int8())).slice(0, 2) for n in range(len(column))]
-        for piece in (column, column.slice(1), *pieces):
-            got = cast_column(pa.field("v", piece.type), piece, target, type_, is_strict=False)
-            got.validate(full=True)
-            assert got.type == type_
+        # A value that the engine declines sends its whole column the slow way, so each is also cast alone.
+        pieces.append(column.take([n % len(column) for n in range(length)]))
+        pieces += [column.take(pa.array([None] + [n] * (length - 1), pa.int8())) for n in range(len(column))]
 
-            wanted = pa.array([convert(value) for value in piece.to_pylist()], plain_type)
-            assert repr(got.cast(plain_type).to_pylist()) == repr(wanted.to_pylist()), piece
+    table = pa.table(pieces, names=list(map(str, range(len(pieces)))))
+    result = gm.from_list(table, parts=1).cast(dict.fromkeys(table.column_names, type_), strict=False).to_arrow()
+    result.validate(full=True)
+    for piece, got in zip(pieces, result.columns):
+        assert got.type == type_
+        wanted = pa.array([convert(value) for value in piece.to_pylist()], plain_type)
+        assert repr(got.cast(plain_type).to_pylist()) == repr(wanted.to_pylist()), piece
 
 
 @pytest.mark.one_version

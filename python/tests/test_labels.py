@@ -79,8 +79,9 @@ def test_the_order_of_many_categories_is_not_lost() -> None:
     names = [f"category {n}" for n in reversed(range(1000))]
     rows = gm.from_list(pa.table({"kind": pa.DictionaryArray.from_arrays([0, 1], names, ordered=True)}))
     with pytest.raises(gm.JobError, match=r"column kind has more than 4 KiB of ordered categories.*cast it to str"):
-        rows.shuffle().write_parquet("out")
-    assert rows.cast({"kind": str}).shuffle().count() == 2
+        rows.repartition(2).write_parquet("out")
+    assert rows.cast({"kind": str}).repartition(2).count() == 2
+    assert rows.shuffle().to_arrow()["kind"].chunk(0).dictionary.to_pylist() == names
 
 
 def test_numbers_whose_order_the_file_has_lost_are_not_ordered() -> None:

@@ -13,7 +13,6 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 from conftest import script
-from gristmill._codec import nested
 from gristmill._operators.choosing import hasher
 from gristmill._operators.numbering import BLOCK
 
@@ -76,12 +75,17 @@ def test_exploded_rows_share_no_cell() -> None:
     assert gm.from_list([{"n": (1, 2), "seen": []}]).explode("n").map(with_item).collect() == [[1], [2]]
 
 
-def test_a_large_cell_is_repeated_in_small_batches(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(nested, "MAX_REPEATED_BYTES", 5000)
-    batch = pa.RecordBatch.from_pydict({"text": ["a", "b" * 1000, "c"], "n": [[0], list(range(1, 99)), [99]]})
-    batches = list(nested.exploded(batch, ["n"], keeps_empty=False))
-    assert max(piece["text"].nbytes for piece in batches) <= 5000
-    assert pa.Table.from_batches(batches).to_pydict() == {"text": ["a", *["b" * 1000] * 98, "c"], "n": list(range(100))}
+@pytest.mark.parametrize("calls_function", [False, True])
+def test_a_large_cell_is_repeated_in_several_batches(calls_function: bool) -> None:
+    table = pa.table({"text": ["a", "b" * 2**20, "c"], "n": [["0"], list(map(str, range(1, 39))), ["39.0"]]})
+    data = gm.from_list(table, parts=1)
+    if calls_function:
+        data = data.filter(lambda row: row["n"])
+
+    # The engine cannot cast the last item, which is not in the first batch.
+    result = data.explode("n").cast({"n": int}).to_arrow()
+    assert result["n"].num_chunks > 1
+    assert result.to_pydict() == {"text": ["a", *["b" * 2**20] * 38, "c"], "n": list(range(40))}
 
 
 def test_the_fields_of_undeclared_results_become_columns() -> None:

@@ -48,7 +48,7 @@ fn files_begin_with_a_description() {
 
 /// The modules of the engine. Each may use only those before it.
 const LAYERS: &str = "sync sizes shrink exec mem value file_system scratch error codec format row stats output app totals reduce graph options report \
-    input sort combine spill pipeline task job steps convert runner order chain dataset registry apps bench fuzz lib";
+    input sort combine spill pipeline task job steps convert runner order join operators chain dataset registry apps bench fuzz lib";
 
 #[test]
 fn imports_of_the_engine_point_one_way() {

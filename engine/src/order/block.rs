@@ -50,6 +50,17 @@ pub enum Piece<'b> {
 }
 
 impl Block {
+    /// A block with the rows of a batch, and with a key for each or for none.
+    pub(crate) fn of_batch(batch: Batch, keys: Items) -> Self {
+        Self { locations: Location::of_batch(batch.len()), keys, batches: vec![batch], ..Self::default() }
+    }
+
+    /// Adds a record without a key.
+    pub(crate) fn push_record(&mut self, record: &[u8]) {
+        self.locations.push(Location::Record(self.records.len() as u32));
+        self.records.push(record);
+    }
+
     /// Whether a record of a dataset is a block.
     pub fn is_stored(record: &[u8]) -> bool {
         record.first() == Some(&FIRST_BYTE)
@@ -124,9 +135,9 @@ impl Block {
         if is_complete { Some(()) } else { None }
     }
 
-    /// Appends the block, without the escapes of a record.
-    pub(super) fn write(&self, out: &mut Vec<u8>) -> Result<(), String> {
-        let start = out.len();
+    /// Replaces `out` with the block, without the escapes of a record.
+    pub(super) fn store(&self, out: &mut Vec<u8>) -> Result<(), String> {
+        out.clear();
         let mut tags: Vec<_> = self.locations.iter().map(Location::tag).collect();
         for row in &self.marks {
             tags[*row] |= MARKED;
@@ -147,7 +158,7 @@ impl Block {
             out[len_offset..stream_offset].copy_from_slice(&len.to_le_bytes());
         }
 
-        if out.len() - start > MAX_BYTES {
+        if out.len() > MAX_BYTES {
             return Err(format!("a row with its key exceeds {} GiB", MAX_BYTES >> 30));
         }
         Ok(())
@@ -211,6 +222,11 @@ impl Block {
 }
 
 impl Location {
+    /// The rows of a block's only batch.
+    pub(super) fn of_batch(len: usize) -> Vec<Self> {
+        (0..len as u32).map(|row| Self::Row { batch: 0, row }).collect()
+    }
+
     fn tag(&self) -> u16 {
         match self {
             Self::Record(_) => 0,
@@ -227,5 +243,5 @@ fn own_rows(batch: &Batch, rows: Range<usize>) -> Result<Batch, String> {
     }
 
     let all_rows: Vec<_> = (0..slice.len()).map(|row| (0, row)).collect();
-    Source::gather(&[&Source::new(&slice)?], &all_rows)?.batch()
+    Source::gather(&[&Source::new(&slice, None)?], &all_rows)?.batch()
 }

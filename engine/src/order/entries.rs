@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use super::window::Held;
+use super::held::Held;
 use crate::sort::radix::{Prefixed, Sorter, prefix_of};
 
 /// A reference to a row: the index of its block, its index there, and eight bytes of its key for the radix sort.
 #[derive(Clone, Copy)]
-pub(super) struct Entry {
+pub(crate) struct Entry {
     prefix: u64,
     block: u32,
     row: u32,

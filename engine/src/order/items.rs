@@ -4,6 +4,8 @@
 //! items: their number u32 | the end of each u32 | their bytes
 //! ```
 
+use crate::mem::prefixed;
+
 /// Byte strings, such as the keys of rows.
 #[derive(Debug, Default)]
 pub struct Items {
@@ -12,19 +14,34 @@ pub struct Items {
 }
 
 impl Items {
+    /// An empty list with room for this many short items.
+    pub fn with_capacity(len: usize) -> Self {
+        const SHORT_BYTES: usize = 16;
+
+        Self { bytes: Vec::with_capacity(len * SHORT_BYTES), ends: Vec::with_capacity(len) }
+    }
+
+    pub fn clear(&mut self) {
+        self.bytes.clear();
+        self.ends.clear();
+    }
+
     /// Adds an item.
+    #[inline]
     pub fn push(&mut self, item: &[u8]) {
-        self.push_with(|bytes| bytes.extend_from_slice(item));
+        self.push_with(|bytes| prefixed::append(item, bytes));
     }
 
     /// Adds the bytes that `append` appends, as one item.
+    #[inline]
     pub fn push_with<T>(&mut self, append: impl FnOnce(&mut Vec<u8>) -> T) -> T {
         let result = append(&mut self.bytes);
         self.ends.push(self.bytes.len());
         result
     }
 
-    pub(super) fn len(&self) -> usize {
+    #[expect(clippy::len_without_is_empty, reason = "no caller needs it")]
+    pub fn len(&self) -> usize {
         self.ends.len()
     }
 
@@ -34,12 +51,12 @@ impl Items {
     }
 
     #[inline]
-    pub(super) fn get(&self, n: usize) -> &[u8] {
+    pub fn get(&self, n: usize) -> &[u8] {
         let start = if n == 0 { 0 } else { self.ends[n - 1] };
         &self.bytes[start..self.ends[n]]
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &[u8]> {
+    pub fn iter(&self) -> impl Iterator<Item = &[u8]> {
         (0..self.len()).map(|n| self.get(n))
     }
 

@@ -4,14 +4,18 @@
 //!
 //! 1. The pass before the sort writes sorted runs of blocks with [`KeyedWriter`], or records with their keys.
 //! 2. `ranges` samples the keys, and chooses the range of each part.
-//! 3. `scatter` is the mapper. It forwards a block whose keys all belong to one part, and splits any other block.
-//! 4. `sorter` is the reducer. It sorts a part in memory, or writes sorted `runs` and merges them.
+//! 3. `scatter` is the mapper. It forwards a block whose keys all belong to one part. The `divider` splits any other.
+//! 4. `part` is the reducer. Its `sorter` sorts in memory, or writes sorted `runs` and merges them.
 //!
-//! Each step moves only row numbers, until a `window` has enough rows to copy each column once.
+//! Blocks are `held` in memory while rows are chosen. Each step moves only row numbers, until a `window` has enough
+//! rows to copy each column once. A [join](crate::join) uses the same means.
 
 mod block;
+mod divider;
 mod entries;
+mod held;
 mod items;
+mod part;
 mod ranges;
 mod runs;
 mod scatter;
@@ -24,7 +28,16 @@ mod writer;
 use std::path::Path;
 
 pub use block::{Block, Piece};
+pub(crate) use divider::{Divider, Partition};
+pub use held::{Content, Held};
 pub use items::Items;
+pub use part::{SortedPart, Step};
+pub(crate) use runs::{RunReader, RunWriter, Runs};
+pub use scatter::Scatter;
+pub use sorter::HeldRow;
+pub(crate) use sorter::{LastKey, RUN_BYTES, Sorted, Sorter};
+pub(crate) use window::Keys;
+pub use window::Window;
 pub use writer::KeyedWriter;
 
 use crate::error::{Error, Message};
@@ -62,9 +75,15 @@ pub fn job(keying: impl Keying, ties: Ties) -> RunnerJob {
     job.rows_of_record = Some(Block::rows_of_record);
     job.has_even_tasks = true;
     job.parts_by_size = true;
-    job.may_reduce_early = true;
-    job.survey = Some(Box::new(move |input, parts| ranges::survey(keying.clone(), input, parts)));
+    job.writes_only_parts = true;
+    divide_by_ranges(&mut job, keying);
     job
+}
+
+/// Prepares a job whose mappers are a [`Scatter`], and whose reducers read a [`SortedPart`].
+pub fn divide_by_ranges(job: &mut RunnerJob, keying: impl Keying) {
+    job.only_divides = true;
+    job.survey = Some(Box::new(move |input, parts| ranges::survey(keying.clone(), input, parts)));
 }
 
 struct Sort<K> {
@@ -86,14 +105,13 @@ impl<K: Keying> Runner for Sort<K> {
     }
 
     fn meaning(&self) -> Meaning {
-        // The keys of the shuffle only number the blocks, so none is reported as heavy.
-        Meaning { values: |_| 0, ..Meaning::default() }
+        Meaning::OF_BLOCKS
     }
 
     fn begin<'r>(&'r self, attempt: &Attempt<'r>) -> Result<Box<dyn Session + 'r>, AttemptError> {
         Ok(match attempt.stage {
-            Stage::Reduce => Box::new(sorter::PartSorter::new(self.ties)),
-            _ => Box::new(scatter::Scatter::new(self.keying.clone(), attempt.task, attempt.reduces)),
+            Stage::Reduce => Box::new(SortedPart::new(self.ties)),
+            _ => Box::new(Scatter::new(self.keying.clone(), attempt.task, attempt.reduces)),
         })
     }
 
@@ -102,6 +120,6 @@ impl<K: Keying> Runner for Sort<K> {
     }
 }
 
-fn failed(what: Message) -> Failed {
-    Failed { what, words: Vec::new() }
+fn failed(what: impl Into<Message>) -> Failed {
+    Failed { what: what.into(), words: Vec::new() }
 }

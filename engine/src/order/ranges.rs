@@ -1,5 +1,6 @@
 //! Chooses the range of keys of each part from a sample, and finds the part of a key.
 
+use super::divider::Partition;
 use super::writer::INPUT_BYTES;
 use super::{Block, Items, Keying};
 use crate::error::Error;
@@ -85,13 +86,17 @@ impl Ranges {
 
     /// The part to which all these keys belong. `None` if they span several parts.
     pub(super) fn only_part_of(&self, keys: &Items) -> Option<usize> {
-        let part = self.part_of(keys.iter().min()?);
-        let last_part = self.part_of(keys.iter().max()?);
-        (part == last_part).then_some(part)
+        let prefixed = || keys.iter().map(|key| (prefix_of(key), key));
+        let (_, least) = prefixed().min()?;
+        let (_, greatest) = prefixed().max()?;
+        let part = self.part_of(least);
+        (part == self.part_of(greatest)).then_some(part)
     }
+}
 
+impl Partition for Ranges {
     #[inline]
-    pub(super) fn part_of(&self, key: &[u8]) -> usize {
+    fn part_of(&self, key: &[u8]) -> usize {
         let prefix = prefix_of(key);
         let smaller = self.firsts.partition_point(|(first, _)| *first < prefix);
         let rest = &self.firsts[smaller..];

@@ -5,9 +5,7 @@ use std::sync::Arc;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use super::scatter::Scatter;
-use super::sorter::PartSorter;
-use super::{Block, Items, KeyedWriter, Keying, Piece, Ties};
+use super::{Block, Items, KeyedWriter, Keying, Piece, Scatter, SortedPart, Ties};
 use crate::error::Message;
 use crate::format::records;
 use crate::row::{Batch, Value};
@@ -79,7 +77,7 @@ fn sorted(input: &[u8], ties: Ties, memory: u64) -> Vec<u8> {
 
     let scratch: Arc<dyn Scratch> = Arc::new(Memory::default());
     let sort_part = |part: &Vec<u8>| {
-        let mut sorter = PartSorter::new(ties);
+        let mut sorter = SortedPart::new(ties);
         sorter.set_memory(memory);
         sorter.set_scratch(&scratch);
         run(sorter, part)

@@ -5,11 +5,12 @@
 
 use std::sync::Arc;
 
-use super::block::{Block, Location};
+use super::block::Block;
 use super::entries::{self, Entry};
+use super::held::Held;
 use super::items::Items;
 use super::ranges::{KEYS_PER_PLACE, shortened};
-use super::window::{Held, Keys, Window};
+use super::window::{self, Keys, Window};
 use crate::format::records;
 use crate::row::Batch;
 
@@ -39,11 +40,10 @@ impl KeyedWriter {
     /// metadata is dropped.
     ///
     /// # Errors
-    /// Fails unless the batch [can be packed](Batch::can_be_packed), or if it has too many ordered categories.
+    /// Fails unless the batch [can be packed](Batch::can_be_packed).
     pub fn push(&mut self, batch: &Batch, keys: Items, out: &mut Vec<u8>) -> Result<(), String> {
         batch.check_depth()?;
-        let locations = (0..batch.len() as u32).map(|row| Location::Row { batch: 0, row }).collect();
-        let held = Held::new(Block { locations, keys, batches: vec![batch.without_metadata()], ..Block::default() })?;
+        let held = Held::new(Block::of_batch(batch.without_metadata(), keys), self.blocks.last())?;
 
         for row in 0..held.len() {
             if row == 0 || self.blocks.is_empty() {
@@ -102,14 +102,17 @@ impl KeyedWriter {
         drop((rows, blocks));
 
         let mut window = Window::default();
+        let mut stored = Vec::new();
         let mut start = 0;
         let lane = 0;
         for row in 0..run.len() {
-            window.push(lane, &run, row);
+            window.push(lane, &run, row)?;
             let end = row + 1;
             if window.is_full(INPUT_BYTES) || end == run.len() {
-                window.set_sample(sample(&run, start, KEYS_PER_PLACE.min(end - start)));
-                records::write(&window.take(Keys::Keep)?, out);
+                let mut block = window.take(Keys::Keep)?;
+                block.sample = sample(&run, start, KEYS_PER_PLACE.min(end - start));
+                block.store(&mut stored)?;
+                records::write(&stored, out);
                 start = end;
             }
         }
@@ -118,11 +121,8 @@ impl KeyedWriter {
 }
 
 fn copied(rows: &[Entry], blocks: &[Arc<Held>]) -> Result<Arc<Held>, String> {
-    let mut window = Window::default();
-    for entry in rows {
-        window.push(entry.block(), &blocks[entry.block()], entry.row());
-    }
-    window.into_held()
+    let rows: Vec<_> = rows.iter().map(|entry| (entry.block(), entry.row())).collect();
+    window::copy(blocks, &rows, Keys::Keep)
 }
 
 /// The keys of `count` rows that are evenly spread over a run. `shift` varies the choice.

@@ -191,12 +191,31 @@ impl<'r> Pipeline<'r> {
         &self,
         write: &(dyn Fn(usize) -> Result<PartSummary, Error> + Sync),
     ) -> Result<Finished, Error> {
+        let parts = self.map_units(write)?;
+        self.shared.context.observer.phase(Phase::Commit, 1);
+        self.shared.finished(parts)
+    }
+
+    /// Calls `map` for each unit of the source, on all threads.
+    pub(crate) fn map_units(
+        &self,
+        map: &(dyn Fn(usize) -> Result<PartSummary, Error> + Sync),
+    ) -> Result<Vec<PartSummary>, Error> {
         self.shared.context.observer.phase(Phase::Map, self.shared.source.known_bytes());
-        let parts = self.shared.complete(self.shared.source.units() as usize, "map", &|unit| {
-            let written = write(unit);
+        self.shared.complete(self.shared.source.units() as usize, "map", &|unit| {
+            let written = map(unit);
             self.shared.take_bad_records(unit as u64);
             written
-        })?;
+        })
+    }
+
+    /// Calls `write` for each part, on all threads. It follows [`Pipeline::map_units`], if the caller has shuffled.
+    pub(crate) fn reduce_parts(
+        &self,
+        write: &(dyn Fn(usize) -> Result<PartSummary, Error> + Sync),
+    ) -> Result<Finished, Error> {
+        self.shared.context.observer.phase(Phase::Reduce, self.shared.parts.into());
+        let parts = self.shared.complete(self.shared.parts as usize, "reduce", write)?;
         self.shared.context.observer.phase(Phase::Commit, 1);
         self.shared.finished(parts)
     }

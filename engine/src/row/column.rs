@@ -27,6 +27,12 @@ impl<'v> Column<'v> {
         self.with_cell(row, Value::clone)
     }
 
+    /// Whether the cell of a row is null.
+    #[inline]
+    pub fn is_null(&self, row: usize) -> bool {
+        matches!(self, Self::Values(values) if matches!(values[row], Value::Null))
+    }
+
     /// Pairs the cells with `items`, and calls `visit` for each pair. Stops at the first error.
     ///
     /// # Errors
@@ -65,7 +71,7 @@ impl<'v> Column<'v> {
 
     /// Calls `visit` with the cell of a row.
     #[inline(always)]
-    pub(crate) fn with_cell<T>(&self, row: usize, visit: impl FnOnce(&Value<'v>) -> T) -> T {
+    pub fn with_cell<T>(&self, row: usize, visit: impl FnOnce(&Value<'v>) -> T) -> T {
         // These values own nothing, which the compiler cannot always prove.
         match self {
             Self::Ints(ints) => visit(&ManuallyDrop::new(Value::Int(ints[row].into()))),

@@ -3,10 +3,13 @@
 //! A row is a [`Value::Struct`]. `stored` encodes rows between passes, `text` writes them as JSON or CSV, and `lines`
 //! does so for batches. `parquet` reads and writes Parquet files and Arrow batches. `schema` and `columns` infer a single type for each column.
 //! `cells` collects one column of a batch, and `column` reads one. `filter` selects rows, and `display` formats them for a terminal.
-//! `iso` parses dates and times. `docs/reference/formats.md` has the table of conversions.
+//! `iso` parses dates and times, and `casts` converts cells. `stored_field` is a type in a plan.
+//! `docs/reference/formats.md` has the table of conversions.
 
 #![warn(missing_docs)]
 
+#[cfg(feature = "parquet")]
+mod casts;
 mod cells;
 mod column;
 pub(crate) mod columns;
@@ -20,6 +23,7 @@ pub(crate) mod parquet;
 mod parse;
 pub(crate) mod schema;
 mod stored;
+mod stored_field;
 pub(crate) mod text;
 mod zone;
 
@@ -35,6 +39,8 @@ pub use display::table;
 pub(crate) use filter::FolderColumn;
 pub use filter::{Condition, Operator, Scan};
 pub use parquet::{Batch, Unpacker};
+pub(crate) use stored_field::StoredField;
+pub use stored_field::Types;
 pub use zone::Zone;
 
 /// Deepest nesting of lists and structs.
@@ -164,6 +170,16 @@ pub struct Outline {
     /// The fields that Arrow cannot hold, each with its number of rows. To keep their position, `template` has them
     /// too if their name is UTF-8: with the type `Null` and a count of 0.
     pub untyped: Vec<(Vec<u8>, u64)>,
+}
+
+/// How the cells of a total follow from those of a column.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Derived {
+    /// Each is one of them.
+    Cell,
+    List,
+    Sum,
+    Mean,
 }
 
 /// One nesting level of a list column, for [`Batch::of_numbers`].

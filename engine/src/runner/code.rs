@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex};
 use super::attempt::{AttemptError, Work, until_done};
 use super::by_key::ByKey;
 use super::checkpoint::{Kept, KeptTask, Outcome};
+use super::exchange::Exchange;
 use super::job::{Reduces, RunnerJob};
 use super::mapped::Mapped;
 use super::splits::Splits;
@@ -33,6 +34,23 @@ use crate::stats::counters;
 use crate::stats::intake::Intake;
 use crate::sync::lock;
 use crate::task::{self, ReduceTask, TaskInfo};
+
+/// Bytes that can be read many times.
+pub(crate) trait Buffered {
+    fn len(&self) -> u64;
+
+    fn each_block(&self, take: &mut dyn FnMut(&[u8]) -> Result<(), Error>) -> Result<(), Error>;
+}
+
+impl Buffered for Spool {
+    fn len(&self) -> u64 {
+        self.len()
+    }
+
+    fn each_block(&self, take: &mut dyn FnMut(&[u8]) -> Result<(), Error>) -> Result<(), Error> {
+        self.blocks(take)
+    }
+}
 
 /// The user code of a running job or task, with the state that all attempts share.
 pub(crate) struct UserCodeRun<'c> {
@@ -137,11 +155,12 @@ impl<'c> UserCodeRun<'c> {
         } else if self.is_task {
             let no_splitters = &[];
             pipeline.of_map_task(no_splitters).run(store)?
+        } else if self.job.only_divides
+            && let Some(exchange) = Exchange::new(input.count(), parts, input.known_bytes(), self.options.memory)
+        {
+            self.run_divided(&pipeline, &source, &exchange, store)?
         } else {
-            // A part that is reduced at once leaves its memory to the next, which is quicker than fresh memory.
-            let has_room = input.known_bytes() <= self.options.memory / 4;
-            let closes_late = !(self.job.may_reduce_early && has_room);
-            self.reducing(parts, closes_late, store, |store| pipeline.run(store))?
+            self.reducing(parts, store, |store| pipeline.run(store))?
         };
 
         done.report.input_bytes = self.read.load(Ordering::Relaxed);
@@ -154,24 +173,40 @@ impl<'c> UserCodeRun<'c> {
         Ok(done)
     }
 
+    /// Maps all splits, and then reduces each part, without sorting in between.
+    fn run_divided(
+        &self,
+        pipeline: &Pipeline<'_>,
+        source: &Mapped<'_>,
+        exchange: &Exchange,
+        store: &dyn Store,
+    ) -> Result<Finished, Error> {
+        pipeline.map_units(&|unit| {
+            let mapped = source.map(unit as u32, &mut Loader::default());
+            self.halt_on_error(mapped.and_then(|records| exchange.add(unit, records)))?;
+            Ok(PartSummary::default())
+        })?;
+
+        let outputs = exchange.take();
+        pipeline.reduce_parts(&|part| self.halt_on_error(self.reduce_part(part, &outputs.part(part as u32), store)))
+    }
+
     /// Runs a reduce task.
     pub(crate) fn reduce(&self, task: ReduceTask<'_>, store: &dyn Store) -> Result<Report, Error> {
         let app = self.job.shuffle_app(self.task_info.reduces);
         let options = self.job.pipeline_options(self.options);
         let merge =
             |store: &dyn Store| task::merge(&app, &NO_ROWS, task, self.scratch, &options, &self.context(), store);
-        let closes_late = true;
-        let mut report = self.reducing(1, closes_late, store, merge)?;
+        let mut report = self.reducing(1, store, merge)?;
         self.add_to(&mut report);
         Ok(report)
     }
 
     /// Calls `run` with a store for `parts` parts. That store passes each part's pairs through the reducer, if there is
-    /// one, and writes the result to `store`. For `closes_late`, see [`Store::closes_late`].
+    /// one, and writes the result to `store`.
     fn reducing<T>(
         &self,
         parts: u32,
-        closes_late: bool,
         store: &dyn Store,
         run: impl FnOnce(&dyn Store) -> Result<T, Error>,
     ) -> Result<T, Error> {
@@ -180,39 +215,40 @@ impl<'c> UserCodeRun<'c> {
             return run(store);
         }
 
-        let reduce = |part: usize, pairs: &Spool| -> Result<PartSummary, Error> {
-            if !has_reducer {
-                return self.write(pairs, None, store, part);
-            }
-
-            let (mut written, counters) = self.reduced(part, pairs)?;
-            self.count_reduce_tasks(-1);
-            self.count(counters)?;
-            if pairs.len() == 0 {
-                // As in Hadoop, a reducer without input runs, but its output is dropped.
-                written.clear();
-            }
-
-            let summary = self.write(&written, Some(Stage::Reduce), store, part)?;
-            self.context.observer.advance(1);
-            Ok(summary)
+        let reduce = |part: usize, pairs: &Spool| {
+            if has_reducer { self.reduce_part(part, pairs, store) } else { self.write(pairs, None, store, part) }
         };
 
         // The pairs of all parts are held at once and share an eighth of the memory.
         let max_bytes = self.options.memory / 8 / u64::from(parts);
         let reduce_or_halt = |part: usize, pairs: &Spool| self.halt_on_error(reduce(part, pairs));
-        run(&PerPart { code: self, max_bytes, closes_late, run: &reduce_or_halt })
+        run(&PerPart { code: self, max_bytes, closes_late: true, run: &reduce_or_halt })
+    }
+
+    /// Passes the pairs of a part through the reducer, and writes the result to `store`.
+    fn reduce_part(&self, part: usize, pairs: &dyn Buffered, store: &dyn Store) -> Result<PartSummary, Error> {
+        let (mut written, counters) = self.reduced(part, pairs)?;
+        self.count_reduce_tasks(-1);
+        self.count(counters)?;
+        if pairs.len() == 0 {
+            // As in Hadoop, a reducer without input runs, but its output is dropped.
+            written.clear();
+        }
+
+        let summary = self.write(&written, Some(Stage::Reduce), store, part)?;
+        self.context.observer.advance(1);
+        Ok(summary)
     }
 
     /// The output and the counters of a part's reducer, from the checkpoint if it has them.
-    fn reduced(&self, part: usize, pairs: &Spool) -> Result<(Spool, Counters), Error> {
+    fn reduced(&self, part: usize, pairs: &dyn Buffered) -> Result<(Spool, Counters), Error> {
         let attempt = self.attempt(Stage::Reduce, part as u32, None);
         let Some(kept) = self.kept_task(&attempt, &part.to_string()) else { return self.run_stage(attempt, pairs) };
         let mut written = self.spool(self.memory_per_thread());
         let mut input = Digester::default();
-        pairs.blocks(|block| {
+        pairs.each_block(&mut |block| {
             input.update(block);
-            Ok::<_, Error>(())
+            Ok(())
         })?;
 
         let saved = kept.load(&mut written, || Ok(input.finish()), |_| true)?;
@@ -345,7 +381,11 @@ impl<'c> UserCodeRun<'c> {
     }
 
     /// Runs all of `input` through the code of a stage. Returns its output and its counters.
-    pub(super) fn run_stage<'s>(&'s self, attempt: Attempt<'s>, input: &Spool) -> Result<(Spool, Counters), Error> {
+    pub(super) fn run_stage<'s>(
+        &'s self,
+        attempt: Attempt<'s>,
+        input: &dyn Buffered,
+    ) -> Result<(Spool, Counters), Error> {
         let mut written = self.spool(self.memory_per_thread());
         let run_attempt = |attempt: &Attempt<'s>, place: &mut Message| {
             written.clear();
@@ -358,7 +398,7 @@ impl<'c> UserCodeRun<'c> {
 
             let mut take_output = |bytes: &[u8]| Ok(written.write(bytes)?);
             let mut failed = None;
-            let fed = input.blocks(|block| {
+            let fed = input.each_block(&mut |block| {
                 let sent = work.give(block, &mut take_output);
                 sent.map_err(|error| stash_failure(error, &mut failed))
             });
@@ -377,7 +417,7 @@ impl<'c> UserCodeRun<'c> {
             done
         };
 
-        let replay = |out: &mut dyn Write| input.blocks(|block| write_to(out, block));
+        let replay = |out: &mut dyn Write| input.each_block(&mut |block| write_to(out, block));
         let replay = if self.task_info.keep { Some(replay) } else { None };
         let max_attempts = Some(self.max_attempts(attempt.stage));
         let counters = until_done(&*self.job.runner, attempt, max_attempts, run_attempt, replay)?;
@@ -481,7 +521,7 @@ impl Observer for UserCodeRun<'_> {
 
 /// The key of the last line that a reducer has read from, given that it has read `offset` bytes. The key is shortened
 /// for an error message.
-fn key_before(input: &Spool, text: &Text, offset: u64) -> Result<Option<String>, Error> {
+fn key_before(input: &dyn Buffered, text: &Text, offset: u64) -> Result<Option<String>, Error> {
     let PairSeparator(between) = &text.pair_separator;
     let fields = match between {
         Some(separator) => Fields { separator: separator.clone(), keys: text.mapped.keys },

@@ -17,6 +17,7 @@ impl RunnerJob {
         job.reads_records = true;
         job.writes_records = true;
         job.has_even_tasks = true;
+        job.writes_only_parts = true;
         job.layout = Layout::Even(pass.clone(), parts);
         job
     }

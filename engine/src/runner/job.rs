@@ -126,8 +126,10 @@ pub struct RunnerJob {
     pub notes: Vec<String>,
     /// Set if the parts are ranges of keys. Mappers then [learn](super::Session::set_first_keys) where these begin.
     pub(crate) survey: Option<Box<Survey>>,
-    /// Whether the reducer keeps within its share of the memory, and so may run while the mappers' output is still held.
-    pub(crate) may_reduce_early: bool,
+    /// Whether the keys of the mappers' records only number them, so that each part keeps the order of its records.
+    pub only_divides: bool,
+    /// See [`Job::writes_only_parts`].
+    pub writes_only_parts: bool,
     /// See [`Job::trace_inputs`].
     pub(super) traces_inputs: bool,
     /// Whether [`Runner::prepare`] has succeeded.
@@ -167,7 +169,8 @@ impl RunnerJob {
             checkpoint: None,
             notes: Vec::new(),
             survey: None,
-            may_reduce_early: false,
+            only_divides: false,
+            writes_only_parts: false,
             traces_inputs: false,
             ready: Mutex::new(false),
         }
@@ -483,6 +486,10 @@ impl Job for RunnerJob {
 
     fn own_input(&self, input: &Path, options: &Options, context: &Context<'_>) -> Result<Option<PathBuf>, Error> {
         self.runner.own_input(input, &options.scratch, context)
+    }
+
+    fn writes_only_parts(&self) -> bool {
+        self.writes_only_parts
     }
 
     fn trace_inputs(&mut self) {

@@ -27,6 +27,7 @@ mod checkpoint;
 mod code;
 mod concat;
 mod division;
+mod exchange;
 mod job;
 mod keys;
 mod mapped;

@@ -22,6 +22,11 @@ pub struct Meaning {
     pub values: fn(&[u8]) -> u64,
 }
 
+impl Meaning {
+    /// For a shuffle whose keys only number its records. None of them is reported as heavy.
+    pub const OF_BLOCKS: Self = Self { key: <[u8]>::to_vec, values: |_| 0 };
+}
+
 impl Default for Meaning {
     /// Reports keys unchanged, and counts one value per record.
     fn default() -> Self {
@@ -138,7 +143,7 @@ pub(crate) fn whole_records(spool: &Spool, mut f: impl FnMut(&[u8]) -> Result<()
 }
 
 /// Length of key and value together, from the head of a record.
-fn lengths(head: &[u8]) -> usize {
+pub(super) fn lengths(head: &[u8]) -> usize {
     let key_len = u32::from_le_bytes([head[0], head[1], head[2], head[3]]);
     let value_len = u32::from_le_bytes([head[4], head[5], head[6], head[7]]);
     key_len as usize + value_len as usize

@@ -5,11 +5,11 @@
 
 use std::sync::Arc;
 
+use super::code::Buffered;
 use super::keys::{Comparator, Partition, find, part_before, width};
 use super::packed::{self, Meaning};
 use crate::app::{App, Bytes, Chunk, Emit, Format, Output, Shuffle, Values};
 use crate::error::Error;
-use crate::scratch::Spool;
 use crate::stats::heavy::KEY_BYTES;
 
 /// Longest line that a script may write, in bytes. Bounds memory use.
@@ -198,9 +198,9 @@ impl Lines {
 }
 
 /// Calls `f` with the content of a spool, in blocks of whole lines.
-pub(crate) fn whole_lines(spool: &Spool, mut f: impl FnMut(&[u8]) -> Result<(), Error>) -> Result<(), Error> {
+pub(crate) fn whole_lines(bytes: &dyn Buffered, mut f: impl FnMut(&[u8]) -> Result<(), Error>) -> Result<(), Error> {
     let mut lines = Lines::default();
-    spool.blocks(|block| lines.push(block, &mut f))?;
+    bytes.each_block(&mut |block| lines.push(block, &mut f))?;
     lines.finish(f)
 }
 

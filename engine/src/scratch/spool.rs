@@ -2,6 +2,7 @@
 //! earlier output is written, and the input and output of user code.
 
 use std::io::Write;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -15,7 +16,9 @@ pub(crate) struct Spool {
     scratch: Arc<dyn Scratch>,
     /// Maximum bytes to hold in memory.
     memory_limit: usize,
-    memory: Vec<u8>,
+    /// All blocks but the last are full. The allocator reuses them for the next spool, whereas one large buffer would
+    /// need fresh pages each time.
+    memory: Vec<Vec<u8>>,
     file: Option<Box<dyn Temporary>>,
     len: u64,
     /// Bytes written to scratch, summed over all spools that share the counter.
@@ -32,6 +35,10 @@ impl Spool {
         self.len
     }
 
+    pub(crate) fn bytes_in_memory(&self) -> u64 {
+        if self.file.is_some() { 0 } else { self.len }
+    }
+
     /// Discards everything that was written.
     pub(crate) fn clear(&mut self) {
         self.memory.clear();
@@ -39,39 +46,83 @@ impl Spool {
         self.len = 0;
     }
 
-    pub(crate) fn write(&mut self, bytes: &[u8]) -> Result<(), Error> {
+    pub(crate) fn write(&mut self, mut bytes: &[u8]) -> Result<(), Error> {
         self.len += bytes.len() as u64;
-        if self.file.is_none() && self.memory.len() + bytes.len() <= self.memory_limit {
-            self.memory.extend_from_slice(bytes);
-            return Ok(());
+        if self.file.is_some() || self.len > self.memory_limit as u64 {
+            self.move_to_file()?;
+            return self.write_to_file(bytes);
         }
 
-        let file = match &mut self.file {
-            Some(file) => file,
-            None => self.file.insert(self.scratch.temporary()?),
-        };
-        let buffered = std::mem::take(&mut self.memory);
-        for bytes in [&buffered[..], bytes] {
-            file.write_all(bytes).map_err(Error::at("buffer output in", self.scratch.place("")))?;
-            self.spilled.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+        while !bytes.is_empty() {
+            let block = match self.memory.last_mut() {
+                Some(last) if last.len() < BLOCK => last,
+                Some(_) => self.memory.push_mut(Vec::with_capacity(BLOCK)),
+                None => self.memory.push_mut(Vec::new()),
+            };
+            let (fitting, rest) = bytes.split_at(bytes.len().min(BLOCK - block.len()));
+            block.extend_from_slice(fitting);
+            bytes = rest;
         }
         Ok(())
     }
 
-    /// Reads the contents back, and passes them to `f` block by block.
-    pub(crate) fn blocks<E: From<Error>>(&self, mut f: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
-        let Some(file) = &self.file else { return self.memory.chunks(BLOCK).try_for_each(f) };
-
-        let mut block = vec![0; BLOCK];
-        let mut offset = 0;
-        while offset < self.len {
-            let n = (self.len - offset).min(BLOCK as u64) as usize;
-            let read = file.read_exact_at(&mut block[..n], offset);
-            read.map_err(Error::at("read buffered output from", self.scratch.place("")))?;
-            f(&block[..n])?;
-            offset += n as u64;
+    /// Frees its memory.
+    pub(crate) fn move_to_file(&mut self) -> Result<(), Error> {
+        for block in std::mem::take(&mut self.memory) {
+            self.write_to_file(&block)?;
         }
         Ok(())
+    }
+
+    fn write_to_file(&mut self, bytes: &[u8]) -> Result<(), Error> {
+        let file = match &mut self.file {
+            Some(file) => file,
+            None => self.file.insert(self.scratch.temporary()?),
+        };
+        file.write_all(bytes).map_err(Error::at("buffer output in", self.scratch.place("")))?;
+        self.spilled.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Reads the contents back, and passes them to `f` block by block.
+    pub(crate) fn blocks<E: From<Error>>(&self, f: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
+        self.blocks_of(0..self.len, &mut Vec::new(), f)
+    }
+
+    /// Like [`Spool::blocks`], for the part of a range that was written. `buffer` is overwritten.
+    pub(crate) fn blocks_of<E: From<Error>>(
+        &self,
+        range: Range<u64>,
+        buffer: &mut Vec<u8>,
+        mut f: impl FnMut(&[u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let end = range.end.min(self.len);
+        let mut offset = range.start;
+        while offset < end {
+            let max_len = (end - offset).min(BLOCK as u64) as usize;
+            let block = match &self.file {
+                Some(file) => {
+                    buffer.resize(buffer.len().max(max_len), 0);
+                    let read = file.read_exact_at(&mut buffer[..max_len], offset);
+                    read.map_err(Error::at("read buffered output from", self.scratch.place("")))?;
+                    &buffer[..max_len]
+                }
+                None => {
+                    let rest = &self.memory[offset as usize / BLOCK][offset as usize % BLOCK..];
+                    &rest[..rest.len().min(max_len)]
+                }
+            };
+            f(block)?;
+            offset += block.len() as u64;
+        }
+        Ok(())
+    }
+
+    /// Fills `bytes` from an offset on, as far as they were written.
+    pub(crate) fn read_at(&self, mut bytes: &mut [u8], offset: u64) -> Result<(), Error> {
+        self.blocks_of(offset..offset + bytes.len() as u64, &mut Vec::new(), |block| {
+            bytes.write_all(block).map_err(Error::at("read buffered output from", self.scratch.place("")))
+        })
     }
 }
 

@@ -4,8 +4,8 @@
 //! the partials by key and merges them. [`Results`] turns its output into rows or batches.
 //!
 //! No result depends on how the rows were divided into partials: sums are exact until they are finished, and the sort
-//! keeps the partials of a key in input order. The distinct values of a group may not fit in memory, so each is sorted
-//! as a record of its own. [`Merge`] then runs twice: first to drop repeated values, and then to count the rest.
+//! keeps the partials of a key in input order. With `distinct` values, [`Merge`] runs twice: first to count those of each
+//! bucket, and then to add up the counts.
 
 mod compare;
 mod exact;
@@ -18,9 +18,11 @@ mod strings;
 mod sum;
 mod table;
 
+use std::collections::BTreeMap;
+
 use serde::Deserialize;
 
-use crate::row::Value;
+use crate::row::{Batch, Derived, StoredField, Types, Value};
 pub use compare::compare_scalars;
 pub use exact::two_sum;
 pub use keys::Keys;
@@ -87,21 +89,55 @@ impl Totals {
         read.filter(|name| !self.optional.contains(name)).cloned().collect()
     }
 
-    /// The argument of [`crate::row::Batch::describe_types`] for the `untyped` columns.
-    fn carried_types(&self) -> Vec<(&str, &str, bool)> {
-        let mut columns: Vec<_> = self.keys.iter().map(|name| (name.as_str(), name.as_str(), false)).collect();
+    /// The argument of [`Batch::describe_types`] for the `untyped` columns.
+    fn carried_types(&self) -> Vec<(&str, &str, Derived)> {
+        let mut columns = self.derived_columns();
+        columns.retain(|(name, _, derived)| {
+            matches!(derived, Derived::Cell | Derived::List) && self.untyped.iter().any(|untyped| untyped == name)
+        });
+        columns
+    }
+
+    /// The columns of the result whose types follow from that of a column, each with that column's name.
+    fn derived_columns(&self) -> Vec<(&str, &str, Derived)> {
+        let mut columns: Vec<_> = self.keys.iter().map(|name| (name.as_str(), name.as_str(), Derived::Cell)).collect();
         for Aggregate { name, function, column, .. } in &self.aggregates {
-            let is_list = *function == Function::List;
-            let is_choice = matches!(function, Function::Min | Function::Max | Function::First | Function::Last);
-            if let Some(column) = column
-                && (is_list || is_choice)
-            {
-                columns.push((name, column, is_list));
+            let derived = match function {
+                Function::Min | Function::Max | Function::First | Function::Last => Derived::Cell,
+                Function::List => Derived::List,
+                Function::Sum => Derived::Sum,
+                Function::Mean => Derived::Mean,
+                Function::Count | Function::CountDistinct | Function::Std => continue,
+            };
+            if let Some(column) = column {
+                columns.push((name, column, derived));
             }
         }
-
-        columns.retain(|(name, ..)| self.untyped.iter().any(|untyped| untyped == name));
         columns
+    }
+
+    /// An empty batch with the columns of the result whose types are certain, given those of the input that are.
+    pub fn result_types(&self, Types(input): &Types) -> Option<Batch> {
+        if input.is_empty() {
+            return None;
+        }
+
+        let integers = StoredField::Alias("int64".into());
+        let floats = StoredField::Alias("double".into());
+        let mut columns = BTreeMap::new();
+        for (name, source, derived) in self.derived_columns() {
+            if let Some(field) = input.get(source) {
+                columns.insert(name, (field, derived));
+            }
+        }
+        for Aggregate { name, function, .. } in &self.aggregates {
+            match function {
+                Function::Count | Function::CountDistinct => columns.insert(name, (&integers, Derived::Cell)),
+                Function::Std => columns.insert(name, (&floats, Derived::Cell)),
+                _ => None,
+            };
+        }
+        Batch::of_derived_types(&columns)
     }
 
     /// The names of the result's columns.

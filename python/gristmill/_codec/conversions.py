@@ -1,6 +1,7 @@
 """Converts single values for `cast`, without pyarrow.
 
-This file defines what a cast gives. `cast_columns.py` gives the same for Arrow's columns.
+This file defines what a cast gives. engine/src/row/casts.rs gives the same for the common cells of
+Arrow's columns.
 """
 
 from __future__ import annotations

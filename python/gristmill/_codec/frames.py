@@ -79,13 +79,18 @@ def vector_column(series: pd.Series) -> pa.Array | None:
         return None
 
     cells = series.to_numpy()
-    is_missing = series.isna().to_numpy()
-    vectors = cells[~is_missing].tolist()
-    if set(map(type, vectors)) != {numpy.ndarray}:
+    vectors = cells.tolist()
+    types = set(map(type, vectors))
+    is_missing = None
+    if numpy.ndarray in types and len(types) > 1:
+        is_missing = series.isna().to_numpy()
+        vectors = cells[~is_missing].tolist()
+        types = set(map(type, vectors))
+    if types != {numpy.ndarray}:
         return None
 
-    (dtype, dimensions), *other_forms = set(map(attrgetter("dtype", "ndim"), vectors))
-    if other_forms or dimensions != 1 or dtype.kind not in "iuf":
+    dtype, *other_dtypes = set(map(attrgetter("dtype"), vectors))
+    if other_dtypes or dtype.kind not in "iuf" or set(map(attrgetter("ndim"), vectors)) != {1}:
         return None
     return pyarrow.array(cells, pyarrow.list_(pyarrow.from_numpy_dtype(dtype)), mask=is_missing)
 

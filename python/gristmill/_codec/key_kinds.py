@@ -25,6 +25,7 @@ ARROW_KINDS = {
     "decimal": "Decimal",
     "date": "date",
     "time": "time",
+    "timestamp": "datetime",
     "duration": "timedelta",
 }
 
@@ -38,8 +39,8 @@ def kind_of_type(type_: pa.DataType) -> str | None:
     name = arrow.name_of(type_)
     if name == "dictionary":
         return kind_of_type(type_.value_type)
-    if name == "timestamp":
-        return "datetime with a zone" if type_.tz else "datetime"
+    if name == "timestamp" and type_.tz:
+        return "datetime with a zone"
     return ARROW_KINDS.get(name)
 
 

@@ -1,8 +1,8 @@
-"""Takes the lists and the structs of an Arrow batch apart, for `explode` and `unnest`."""
+"""The columns that `explode` and `unnest` give, and tools for pyarrow's lists."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Mapping, Sequence
 
 from gristmill._codec import arrow, tensors
 
@@ -10,8 +10,6 @@ if TYPE_CHECKING:
     import pyarrow as pa
 
 LISTS = ("list", "large_list", "fixed_size_list")
-# Maximum bytes that the repeated cells of an exploded batch take, unless it has only one row.
-MAX_REPEATED_BYTES = 32 << 20
 
 
 def holds_lists(field: pa.Field) -> bool:
@@ -61,69 +59,18 @@ def add_columns(columns: dict[str, Any], new_columns: Mapping[str, Any]) -> None
         columns[name] = column
 
 
-def unnested(batch: pa.RecordBatch, names: Sequence[str], separator: str | None) -> pa.RecordBatch:
-    columns: dict[str, tuple[pa.Field, pa.Array]] = {}
-    for field, array in zip(batch.schema, batch.columns):
-        if field.name not in names:
-            add_columns(columns, {field.name: (field, array)})
-            continue
-
-        fields = struct_fields(field, separator)
-        arrays = array.flatten() if fields else []
-        add_columns(columns, {child.name: (child, cells) for child, cells in zip(fields, arrays)})
-
-    if not columns:
-        return batch.select([])
-    return batch_of(list(columns.values()), batch.schema)
-
-
-def batch_of(columns: list[tuple[pa.Field, pa.Array]], like: pa.Schema) -> pa.RecordBatch:
-    import pyarrow
-
-    schema = pyarrow.schema([field for field, _ in columns], like.metadata)
-    return pyarrow.RecordBatch.from_arrays([array for _, array in columns], schema=schema)
-
-
-def exploded(
-    batch: pa.RecordBatch, names: Sequence[str], keeps_empty: bool
-) -> Iterator[pa.RecordBatch]:
-    """Yields a row for each item. Several lists are read side by side, and padded with nulls."""
-    import pyarrow.compute as pc
-
-    fields = {name: item_field(batch.schema.field(name)) for name in names}
-    lists = {name: as_lists(batch[name]) for name in names}
-    # The number of new rows for each row.
-    counts = pc.max_element_wise(int(keeps_empty), *map(lengths_of, lists.values()))
-
-    others = [array for name, array in zip(batch.schema.names, batch.columns) if name not in names]
-    max_repeats = max(1, MAX_REPEATED_BYTES // (1 + sum(map(repeated_bytes, others))))
-    max_count = pc.max(counts).as_py() or 0
-    if max_count > max_repeats and len(batch) > 1:
-        middle = len(batch) // 2
-        yield from exploded(batch.slice(0, middle), names, keeps_empty)
-        yield from exploded(batch.slice(middle), names, keeps_empty)
-        return
-
-    offsets = offsets_of(counts)
-    parents = parents_of(offsets)
-    items = {name: padded_items(lists[name], offsets, parents) for name in names}
-    step = max_repeats * len(batch) or 1
-    # A batch without new rows still gives the output its columns.
-    for start in range(0, max(len(parents), 1), step):
-        columns = []
-        for field, array in zip(batch.schema, batch.columns):
-            if field.name in names:
-                columns.append((fields[field.name], items[field.name].slice(start, step)))
-            else:
-                columns.append((field, taken(array, parents.slice(start, step))))
-        yield batch_of(columns, batch.schema)
+def with_plain_lists(batch: pa.RecordBatch, names: Sequence[str]) -> pa.RecordBatch:
+    """Converts these columns to lists, if they have extension types such as tensors."""
+    for name in names:
+        index = batch.schema.get_field_index(name)
+        item_field(batch.schema.field(index))
+        lists = as_lists(batch[index])
+        if lists.type != batch[index].type:
+            batch = batch.set_column(index, name, lists)
+    return batch
 
 
 def as_lists(array: pa.Array) -> pa.Array:
-    import pyarrow
-
-    if arrow.name_of(array.type) == "null":
-        return pyarrow.nulls(len(array), pyarrow.list_(pyarrow.null()))
     if tensors.is_tensor(array.type):
         return tensors.as_lists(array)
     return getattr(array, "storage", array)
@@ -135,11 +82,6 @@ def lengths_of(lists: pa.Array) -> pa.Array:
     return pc.list_value_length(lists).cast("int64").fill_null(0)
 
 
-def repeated_bytes(array: pa.Array) -> int:
-    """The bytes that another copy of each cell takes. Copies share a dictionary."""
-    return int(getattr(array, "indices", array).nbytes)
-
-
 def offsets_of(lengths: pa.Array) -> pa.Array:
     """Where each list begins, and where the last one ends."""
     import pyarrow
@@ -147,32 +89,6 @@ def offsets_of(lengths: pa.Array) -> pa.Array:
 
     zero = pyarrow.array([0], lengths.type)
     return pyarrow.concat_arrays([zero, pc.cumulative_sum(lengths)])
-
-
-def parents_of(offsets: pa.Array) -> pa.Array:
-    """For each new row, the row that it comes from. `offsets` has the first new row of each."""
-    import pyarrow
-    import pyarrow.compute as pc
-
-    new_rows = pyarrow.nulls(offsets[-1].as_py())
-    return pc.list_parent_indices(pyarrow.LargeListArray.from_arrays(offsets, new_rows))
-
-
-def padded_items(lists: pa.Array, offsets: pa.Array, parents: pa.Array) -> pa.Array:
-    """The item of each new row, or null beyond the end of its list."""
-    import pyarrow
-    import pyarrow.compute as pc
-
-    items = lists.flatten()
-    if len(items) == len(parents):
-        return items
-
-    numbers = offsets_of(pyarrow.repeat(1, len(parents))).slice(0, len(parents))
-    positions = pc.subtract(numbers, offsets.take(parents))
-    lengths = lengths_of(lists)
-    indexes = pc.add(offsets_of(lengths).take(parents), positions)
-    is_within = pc.less(positions, lengths.take(parents))
-    return taken(items, pc.if_else(is_within, indexes, None))
 
 
 def taken(array: pa.Array, indexes: pa.Array) -> pa.Array:

@@ -5,6 +5,7 @@ A type is held as serialised Arrow, so that only the code that builds a table ne
 
 from __future__ import annotations
 
+import binascii
 import contextlib
 import functools
 from typing import TYPE_CHECKING, Any, Dict, Iterable, NamedTuple, Tuple
@@ -24,6 +25,11 @@ if TYPE_CHECKING:
 
 # An empty stream in Arrow's IPC format, and the name of one of its fields.
 StoredField = Tuple[bytes, str]
+# In place of a stream, this precedes the name by which pyarrow knows the type of its only field.
+# Plans with such types need not import pyarrow, which takes longer than a small job.
+ALIAS = b"alias "
+# The program gets a stream of up to this many bytes whole, instead of only its needed fields.
+MAX_SENT_STREAM = 16 << 10
 
 # Where the type of a column comes from, from the weakest to the strongest: it was inferred from
 # Python's values, its cells are in a table of that type, or the user has declared it.
@@ -61,7 +67,43 @@ def serialised(schema: pa.Schema) -> bytes:
 
 @functools.lru_cache(maxsize=256)
 def parsed(stream: bytes) -> pa.Schema:
-    return arrow.parsed(stream).schema
+    if not stream.startswith(ALIAS):
+        return arrow.parsed(stream).schema
+
+    import pyarrow
+
+    alias = stream[len(ALIAS) :].decode()
+    return pyarrow.schema([("", pyarrow.type_for_alias(alias))])
+
+
+def column_of_alias(alias: str, origin: int) -> Column:
+    return Column(((ALIAS + alias.encode(), ""),), origin)
+
+
+def described(columns: Columns) -> dict[str, Any]:
+    """The types that are known, as the JSON of `Types` in engine/src/row/stored_field.rs."""
+    fields = {}
+    combined = {}
+    for name, column in columns.items():
+        if len(column.fields) == 1 and len(column.fields[0][0]) <= MAX_SENT_STREAM:
+            fields[name] = column.fields[0]
+        elif column.fields and arrow.is_installed() and field_of(name, column):
+            combined[name] = column
+
+    if combined:
+        combined_stream = serialised(empty_batch(combined).schema)
+        fields.update({name: (combined_stream, name) for name in combined})
+
+    indexes: dict[bytes, int] = {}
+    places: dict[str, tuple[int | None, str]] = {}
+    for name, (stream, stored_name) in fields.items():
+        if stream.startswith(ALIAS):
+            places[name] = None, stream[len(ALIAS) :].decode()
+        else:
+            places[name] = indexes.setdefault(stream, len(indexes)), stored_name
+
+    streams = [binascii.b2a_base64(stream, newline=False).decode() for stream in indexes]
+    return {"streams": streams, "columns": places}
 
 
 @functools.lru_cache(maxsize=16384)

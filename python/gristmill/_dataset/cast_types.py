@@ -25,6 +25,18 @@ PYTHON_TARGETS = {
     datetime: Target("timestamp", "datetime"),
     timedelta: Target("duration", "timedelta"),
 }
+# The names by which pyarrow knows these types.
+ALIASES: dict[type, str] = {
+    str: "string",
+    bytes: "binary",
+    bool: "bool",
+    int: "int64",
+    float: "double",
+    date: "date32",
+    time: "time64[us]",
+    datetime: "timestamp[us]",
+    timedelta: "duration[us]",
+}
 # The kind of target for the names of Arrow's types that have no parameters.
 KINDS = {
     **dict.fromkeys(("string", "large_string", "string_view"), "text"),
@@ -40,11 +52,17 @@ def cast_of(types: Mapping[str, Any], is_strict: bool) -> Cast:
 
     names = names_in(list(types), "cast")
     targets = {name: target_of(types[name]) for name in names}
-    if not arrow.is_installed():
-        return Cast(targets, dict.fromkeys(names, schemas.Column()), is_strict)
+    columns: schemas.Columns = {}
+    for name in names:
+        alias = ALIASES.get(types[name]) if isinstance(types[name], type) else None
+        if alias:
+            columns[name] = schemas.column_of_alias(alias, schemas.DECLARED)
 
-    schema = storable([(name, arrow_type(types[name])) for name in names])
-    return Cast(targets, schemas.columns_in(schema, schemas.DECLARED), is_strict)
+    others = [name for name in names if name not in columns]
+    if others and arrow.is_installed():
+        schema = storable([(name, arrow_type(types[name])) for name in others])
+        columns.update(schemas.columns_in(schema, schemas.DECLARED))
+    return Cast(targets, {name: columns.get(name, schemas.Column()) for name in names}, is_strict)
 
 
 def target_of(type_: Any) -> Target:

@@ -1023,7 +1023,6 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
     def _semi_join(
         self, other: Dataset[Any], how: str, on: Names, options: JoinOptions
     ) -> Dataset[Any]:
-        """Joins with each of the other side's keys only once, so that no record is repeated."""
         is_anti = how == "anti"
         if on is None and not names_columns(options):
             counts = dataset(other).count_by_key()
@@ -1031,7 +1030,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             return pairs._transformed(choosing.LeftPairs(not is_anti))
 
         join = by_name(how, on, options)
-        keys = dataset(other).select(join.right_keys).distinct(join.right_keys)
+        keys = dataset(other).select(join.right_keys)
         operation = nodes.SemiJoin(join.left_keys, join.right_keys, is_anti)
         return Dataset(Node(operation, (self._node, keys._node)))
 

@@ -5,10 +5,11 @@ A plan stores an operator as its name and arguments, and each task starts its ow
 
 from __future__ import annotations
 
-from typing import Any, Sequence, TypeVar
+from typing import Any, Mapping, Sequence, TypeVar
 
 from gristmill._calls.function import Function
 from gristmill._script.subscripts import Proof
+from gristmill._task.engine import EngineOperator
 from gristmill._task.position import Cursor
 from gristmill._task.task import Task
 from gristmill._task.views import View
@@ -61,6 +62,8 @@ class Operator(Writer):
     # For the last step of a chain: the columns that fail the task if they have categories with an
     # order of their own, which the plan does not know.
     doubted_columns: Sequence[str] = ()
+    # For the last step of a chain: further fields of its `Route` in that file.
+    route: Mapping[str, Any] = {}
     # For a join: whether the plan has checked the types of its keys. Otherwise each task does.
     trusts_keys = False
     # Whether it needs the name of each record's file.
@@ -95,6 +98,8 @@ class Operator(Writer):
         operator.out = out
         operator.cursor = task.cursor
         operator.begin()
+        if type(self).in_engine is not Operator.in_engine:
+            task.bypassable.insert(0, operator)
 
         reads_rows = self.takes_views or self.maps_rows
         if task.cursor and reads_rows:
@@ -107,6 +112,13 @@ class Operator(Writer):
         None means all columns. For `is_cautious`, see `fields_needed`.
         """
         return later
+
+    def in_engine(self) -> EngineOperator | None:
+        """The operator of the engine that does the same to a table, if there is one."""
+        return None
+
+    def skip(self, rows: int) -> None:
+        """Continues after so many rows, to which the engine has applied it."""
 
     def proof(self, others: Sequence[object] = ()) -> Proof | None:
         """Which columns its function reads, if it calls one. For `others`, see `proof_of`."""

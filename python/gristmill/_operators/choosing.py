@@ -1,5 +1,5 @@
-"""The operators that choose rows by some of their columns: those of a split by key, and of semi
-and anti joins. The other columns of a table stay in the program.
+"""The operators that choose records by their keys: those of a split by key, and of semi and anti
+joins of pairs. The other columns of a table stay in the program.
 
 Error messages read the record from the local variable `record`.
 """
@@ -7,7 +7,7 @@ Error messages read the record from the local variable `record`.
 from __future__ import annotations
 
 import hashlib
-from typing import Any, Callable, Iterator, Sequence
+from typing import Any, Callable, Iterator
 
 from gristmill._codec import keys
 from gristmill._codec.tables import fields_of
@@ -25,14 +25,36 @@ HASHES = 1 << 8 * HASH_BYTES
 TIMES = {keys.TYPE_NAMES[tag] for tag in (b"l", b"z", b"t", b"p")}
 
 
-class RowsWhere(Operator):
-    """Base class of operators that keep the rows whose columns `names` pass a test."""
+class LeftPairs(Each):
+    """Follows a join of pairs with counts, and gives the left pairs with or without a match."""
 
+    resizes = True
+
+    def __init__(self, keeps_matched: bool) -> None:
+        self.keeps_matched = keeps_matched
+
+    def apply(self, records: Records) -> Iterator[Record]:
+        for key, (value, count) in records:
+            if (count is not None) == self.keeps_matched:
+                yield key, value
+
+
+class SplitByColumns(Operator):
     takes_views = True
-    names: Sequence[str]
+
+    def __init__(self, names: list[str], optional: list[str], seed: int, hashes: range) -> None:
+        """Keeps the rows whose keys have these `hashes`. A row may lack the `optional` names."""
+        self.names = names
+        self.required = [name for name in names if name not in optional]
+        self.hash_of = hasher(seed)
+        self.hashes = hashes
+        self.label = f"random_split by {', '.join(names)}"
 
     def keeps(self, row: Row) -> bool:
-        raise NotImplementedError
+        require(self.required, row)
+        cells = tuple(map(row.get, self.names))
+        key = cells[0] if len(cells) == 1 else cells
+        return self.hash_of(key) in self.hashes
 
     def needs(self, later: set[str] | None, is_cautious: bool) -> set[str] | None:
         return None if later is None else later.union(self.names)
@@ -50,49 +72,6 @@ class RowsWhere(Operator):
         rows = View(view.source, view.numbers, columns).records(self.task.streams)
         positions = [n for n, row in enumerate(rows) if self.keeps(row)]
         self.out.write_view(view.with_rows(positions))
-
-
-class Unmatched(RowsWhere):
-    """Follows a left join, and keeps the rows that have no value in this key of the right side."""
-
-    label = "rows without a match"
-
-    def __init__(self, right_key: str) -> None:
-        self.right_key = right_key
-        self.names = [right_key]
-
-    def keeps(self, row: Row) -> bool:
-        return row.get(self.right_key) is None
-
-
-class LeftPairs(Each):
-    """Follows a join of pairs with counts, and gives the left pairs with or without a match."""
-
-    resizes = True
-
-    def __init__(self, keeps_matched: bool) -> None:
-        self.keeps_matched = keeps_matched
-
-    def apply(self, records: Records) -> Iterator[Record]:
-        for key, (value, count) in records:
-            if (count is not None) == self.keeps_matched:
-                yield key, value
-
-
-class SplitByColumns(RowsWhere):
-    def __init__(self, names: list[str], optional: list[str], seed: int, hashes: range) -> None:
-        """Keeps the rows whose keys have these `hashes`. A row may lack the `optional` names."""
-        self.names = names
-        self.required = [name for name in names if name not in optional]
-        self.hash_of = hasher(seed)
-        self.hashes = hashes
-        self.label = f"random_split by {', '.join(names)}"
-
-    def keeps(self, row: Row) -> bool:
-        require(self.required, row)
-        cells = tuple(map(row.get, self.names))
-        key = cells[0] if len(cells) == 1 else cells
-        return self.hash_of(key) in self.hashes
 
 
 class SplitByFunction(RowOperator):

@@ -11,6 +11,7 @@ from gristmill._calls.awaiting import READY, awaited
 from gristmill._codec.tables import fields_of, missing_column
 from gristmill._operators.base import Operator
 from gristmill._operators.each import RowOperator
+from gristmill._task.engine import EngineOperator
 from gristmill._task.views import Columns, View
 from gristmill._task.writer import Record, Records, UserFunction
 
@@ -105,6 +106,9 @@ class Fill(Operator):
                 record = {**record, **dict.fromkeys(self.absent_from(record))}
             yield record
 
+    def in_engine(self) -> EngineOperator:
+        return {"fill": {"names": list(self.names)}}
+
     def absent_from(self, columns: Named) -> list[str]:
         return [name for name in self.names if name not in columns]
 
@@ -120,6 +124,9 @@ class Select(Projection):
     def __init__(self, names: Sequence[str]) -> None:
         self.names = names
         self.label = f"select {', '.join(names)}"
+
+    def in_engine(self) -> EngineOperator:
+        return {"select": {"names": list(dict.fromkeys(self.names))}}
 
     def arranged(self, columns: Named, is_strict: bool) -> dict[str, Any]:
         if is_strict:
@@ -141,6 +148,9 @@ class Drop(Projection):
         self.is_strict = is_strict
         self.label = f"drop {', '.join(names)}"
 
+    def in_engine(self) -> EngineOperator:
+        return {"drop": {"names": list(self.names), "is_strict": bool(self.is_strict)}}
+
     def arranged(self, columns: Named, is_strict: bool) -> dict[str, Any]:
         if is_strict and self.is_strict:
             require(self.names, columns, "to allow that, add strict=False")
@@ -153,6 +163,9 @@ class Rename(Projection):
     def __init__(self, names: dict[str, str], is_strict: bool) -> None:
         self.names = names
         self.is_strict = is_strict
+
+    def in_engine(self) -> EngineOperator:
+        return {"rename": {"names": self.names, "is_strict": bool(self.is_strict)}}
 
     def arranged(self, columns: Named, is_strict: bool) -> dict[str, Any]:
         if is_strict and self.is_strict:

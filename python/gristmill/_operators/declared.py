@@ -17,6 +17,7 @@ from gristmill._codec.rules import Rule
 from gristmill._codec.schemas import Columns
 from gristmill._codec.tables import Whole, fields_of
 from gristmill._operators.base import Operator
+from gristmill._task.engine import EngineOperator
 from gristmill._task.views import View
 from gristmill._task.writer import Record, Records, Table
 
@@ -125,6 +126,14 @@ class Conform(Operator):
         self.declared = schemas.declared_in(columns)
         self.rows: list[Record] = []
         self.has_written = False
+
+    def in_engine(self) -> EngineOperator | None:
+        if any(column.may_be_absent or len(column.fields) > 1 for column in self.columns.values()):
+            return None
+        return {"expect": {"names": list(self.columns), "types": schemas.described(self.declared)}}
+
+    def skip(self, rows: int) -> None:
+        self.has_written = rows > 0
 
     def write(self, records: Records) -> None:
         records = iter(records)

@@ -20,6 +20,7 @@ from gristmill._codec.keys import check_order, is_hashable
 from gristmill._operators.base import Beginning, Each, Operator, fields_needed
 from gristmill._script.subscripts import Proof, proof_of
 from gristmill._script.values import PLAIN
+from gristmill._task.engine import EngineOperator
 from gristmill._task.output import field
 from gristmill._task.views import View
 from gristmill._task.writer import Record, Records, UserFunction
@@ -350,6 +351,13 @@ class Sample(Operator):
     def begin(self) -> None:
         generator = random.Random(f"{self.seed} {self.task.description.number}")
         self.draw = generator.random
+
+    def in_engine(self) -> EngineOperator:
+        return {"sample": {"fraction": float(self.fraction), "seed": f"{self.seed}"}}
+
+    def skip(self, rows: int) -> None:
+        for _ in range(rows):
+            self.draw()
 
     def write(self, records: Records) -> None:
         draw = self.draw

@@ -22,14 +22,19 @@ class Side(ByColumns):
     """
 
     def __init__(
-        self, keys: list[str], needs_keys: bool = True, columns: Sequence[str] = ()
+        self,
+        keys: list[str],
+        needs_keys: bool = True,
+        columns: Sequence[str] = (),
+        only_filters: bool = False,
     ) -> None:
         """`columns` are sent even if no row has them, so that an unmatched row of the other side
-        gets them all.
+        gets them all. With `only_filters`, the join needs each key only once.
         """
         super().__init__({"side": keys}, keys=keys, needs_keys=needs_keys)
         self.names: set[str] = set()
         self.known_names = columns
+        self.route = {"needed": "firsts"} if only_filters else {"announces_columns": bool(columns)}
 
     @classmethod
     def of(cls, keys: list[str], needs_keys: bool, columns: Sequence[str]) -> Side:
@@ -94,6 +99,8 @@ class JoinRows(Beginning):
         """
         if self.how == "full":
             return None
+        if self.how in ("semi", "anti"):
+            return "left"
         if not self.has_open_left:
             return self.how
         return None if self.how == "left" else "right"

@@ -1,7 +1,8 @@
 """The operators that need the number of each record in the whole Dataset.
 
-They read stored records, which every job divides into the same tasks. A small job first counts the
-records of each task. Each task then knows its first number, and waits for no other.
+They read stored records or Parquet files, which every job divides into the same tasks. A small job
+first counts the records of each task. Each task then knows its first number, and waits for no
+other.
 """
 
 from __future__ import annotations
@@ -11,8 +12,11 @@ from fractions import Fraction
 from itertools import chain, compress, count, islice
 from typing import Any, Iterator, Mapping, Sequence
 
+from gristmill._codec.cells import INT64
 from gristmill._codec.tables import fields_of
 from gristmill._operators.base import Operator
+from gristmill._operators.combine import Count
+from gristmill._task.engine import EngineOperator
 from gristmill._task.views import View
 from gristmill._task.writer import Record, Records
 
@@ -20,32 +24,24 @@ from gristmill._task.writer import Record, Records
 BLOCK = 4096
 
 
-class ByTask(Operator):
-    """Base class of the operators that must get the same tasks."""
+class CountTask(Count):
+    """Writes the number of its task, with the number of that task's records."""
 
+    uses_random_numbers = True
+    depends_on_task_boundaries = True
+    route = {"counts_by_task": True}
+
+    def flush(self) -> None:
+        self.out.write([(self.task.description.number, self.count)])
+        self.out.flush()
+
+
+class Numbering(Operator):
     takes_views = True
     # The planner and the program then keep the tasks and their numbers stable, as for `sample`.
     uses_random_numbers = True
     depends_on_task_boundaries = True
 
-
-class CountTask(ByTask):
-    """Writes the number of its task, with the number of that task's records."""
-
-    records = 0
-
-    def write(self, records: Records) -> None:
-        self.records += sum(1 for _ in records)
-
-    def write_view(self, view: View) -> None:
-        self.records += len(view)
-
-    def flush(self) -> None:
-        self.out.write([(self.task.description.number, self.records)])
-        self.out.flush()
-
-
-class Numbering(ByTask):
     # The records of each task, by its number.
     sizes: Mapping[int, int]
 
@@ -60,7 +56,7 @@ class Numbering(ByTask):
         may_end_early = self.task.description.room is not None
         is_short = self.number < self.end_number and not may_end_early
         if is_short or self.number > self.end_number:
-            raise RuntimeError("a task got other records than were counted; please report this")
+            raise RuntimeError("the input has changed since its records were counted; run again")
         self.out.flush()
 
 
@@ -70,6 +66,16 @@ class RowIndex(Numbering):
         self.name = name
         self.offset = offset
         self.label = f"with_row_index {name}"
+
+    def in_engine(self) -> EngineOperator | None:
+        if self.offset not in INT64:
+            return None
+
+        task_rows = [self.sizes.get(task, 0) for task in range(max(self.sizes, default=-1) + 1)]
+        return {"row_index": {"name": self.name, "offset": self.offset, "task_rows": task_rows}}
+
+    def skip(self, rows: int) -> None:
+        self.number += rows
 
     def arranged(self, columns: Mapping[str, Any], is_strict: bool) -> dict[str, Any]:
         return self.with_index(columns, [])

@@ -1,5 +1,7 @@
-"""The operators of `explode`, `unnest` and `cast`. Each has a way for rows, which needs no pyarrow,
-and a way for tables, which keeps the types of all other columns.
+"""The operators of `explode`, `unnest` and `cast`, for a task that has an interpreter.
+
+They work on Python's rows themselves, and pass tables to the engine, which keeps the types of all
+other columns.
 
 Error messages read the record from the local variable `record`.
 """
@@ -10,7 +12,7 @@ from itertools import zip_longest
 from typing import TYPE_CHECKING, Any, Iterable, Iterator, Mapping, Sequence
 
 from gristmill._codec import arrow, conversions, nested, schemas
-from gristmill._codec.cast_columns import cast_column
+from gristmill._codec.cast_columns import ColumnCast
 from gristmill._codec.cells import survive_round_trip
 from gristmill._codec.conversions import Target
 from gristmill._codec.nearest import as_rows
@@ -22,6 +24,8 @@ from gristmill._operators.base import Operator
 from gristmill._operators.columns import require, with_empty_columns
 from gristmill._script.user_warnings import note
 from gristmill._script.values import IMMUTABLE, shown
+from gristmill._task import engine
+from gristmill._task.engine import EngineOperator
 from gristmill._task.views import Row, View
 from gristmill._task.writer import Record, Records, Table
 
@@ -125,8 +129,12 @@ class Explode(Reshaping):
             new_row.update(zip(self.names, cells))
             yield new_row
 
+    def in_engine(self) -> EngineOperator:
+        return {"explode": {"names": self.names, "keeps_empty": bool(self.keeps_empty)}}
+
     def batches_from(self, batch: pa.RecordBatch) -> Iterator[pa.RecordBatch]:
-        return nested.exploded(batch, self.names, self.keeps_empty)
+        plain = nested.with_plain_lists(batch, self.names)
+        return engine.apply(self.task.streams, self.in_engine(), plain)
 
 
 def items_in(name: str, cell: Any) -> Iterable[Any]:
@@ -169,15 +177,24 @@ class Unnest(Reshaping):
             nested.name_of_field(name, field, self.separator): cell for field, cell in cells.items()
         }
 
-    def batches_from(self, batch: pa.RecordBatch) -> list[pa.RecordBatch]:
-        return [nested.unnested(batch, self.names, self.separator)]
+    def in_engine(self) -> EngineOperator:
+        return {"unnest": {"names": self.names, "separator": self.separator}}
+
+    def batches_from(self, batch: pa.RecordBatch) -> Iterator[pa.RecordBatch]:
+        # The engine would only decline a wrong type or a repeated name, without a reason.
+        new_names: Row = {}
+        for field in batch.schema:
+            is_struct = field.name in self.fields
+            fields = nested.struct_fields(field, self.separator) if is_struct else [field]
+            nested.add_columns(new_names, {child.name: None for child in fields})
+        return engine.apply(self.task.streams, self.in_engine(), batch)
 
 
 class CastColumns(Reshaping):
     def __init__(
         self, declared: Columns, targets: dict[str, Target], columns: Columns, is_strict: bool
     ) -> None:
-        """`columns` has the targets as Arrow's types, if the caller has pyarrow."""
+        """`columns` has the targets as Arrow's types, as far as the caller knows them."""
         self.declared = declared
         self.targets = targets
         self.names = list(targets)
@@ -198,8 +215,28 @@ class CastColumns(Reshaping):
             new_row[name] = convert(row[name])
         return [new_row]
 
+    def has_types(self) -> bool:
+        return all(column.fields for column in self.columns.values())
+
+    def in_engine(self) -> EngineOperator | None:
+        return self.cast_to(self.columns) if self.has_types() else None
+
+    def cast_to(self, columns: Columns) -> EngineOperator:
+        return {"cast": {"types": schemas.described(columns), "is_strict": bool(self.is_strict)}}
+
+    def by_engine(self, array: pa.Array, type_: pa.DataType) -> pa.Array | None:
+        import pyarrow
+
+        target = schemas.columns_in(pyarrow.schema([("cells", type_)]), schemas.DECLARED)
+        batch = pyarrow.RecordBatch.from_arrays([array], ["cells"])
+        try:
+            results = list(engine.apply(self.task.streams, self.cast_to(target), batch))
+        except engine.Declined:
+            return None
+        return pyarrow.concat_arrays([result[0] for result in results])
+
     def batch_of(self, view: View, declared: Columns) -> pa.RecordBatch | None:
-        if not self.columns:
+        if not self.has_types():
             return None
 
         # Cast the results of a function first, because Arrow may not hold them as they are.
@@ -214,10 +251,10 @@ class CastColumns(Reshaping):
     def batches_from(self, batch: pa.RecordBatch) -> list[pa.RecordBatch]:
         for name, target in self.targets.items():
             index = batch.schema.get_field_index(name)
-            old_field = batch.schema.field(index)
             new_field = schemas.field_of(name, self.columns[name])
             assert new_field is not None, "a declared column has a type"
 
-            cells = cast_column(old_field, batch[index], target, new_field.type, self.is_strict)
+            cast = ColumnCast(name, self.is_strict, self.by_engine)
+            cells = cast.apply(batch[index], target, new_field.type)
             batch = batch.set_column(index, new_field, cells)
         return [batch]

@@ -269,7 +269,8 @@ class Action:
         place = copy.copy(self.place)
         place._checkpoint = None
         place._is_quiet = True
-        stored = Action(place, is_probe=True).run_job(flow, (sink,), output=None, take=take)
+        action = Action(place, joins_files=self.joins_files, is_probe=True)
+        stored = action.run_job(flow, (sink,), output=None, take=take)
         self.place._unchecked = place._unchecked
         return stored
 

@@ -52,6 +52,8 @@ class Step:
     reduce: Operator | None = None
     # For a join that may broadcast a side: its kind, as `Join` in engine/src/graph/join.rs.
     broadcast: str | None = None
+    # Whether that join may read the files of its left side itself, as for `Source::is_streamed`.
+    streams_left: bool = False
     # For a sort: whether it is descending, as one flag or one per key item.
     descends: bool | list[bool] | None = None
     # Whether that sort keeps only the first record of each key.

@@ -15,7 +15,7 @@ from typing import Any, Dict, NamedTuple, Sequence, Tuple
 
 from gristmill._client.errors import DataError
 from gristmill._codec import arrow
-from gristmill._codec.key_kinds import kind_of_type
+from gristmill._codec.key_kinds import ARROW_KINDS, kind_of_type
 from gristmill._codec.readings import Reading
 from gristmill._codec.schemas import Column
 from gristmill._operators import each, limits, surveys
@@ -62,31 +62,47 @@ class Inspector:
 
     # What the schema tells.
 
-    def types_of(self, origin: Origin, depth: Depth = Depth.SAMPLE) -> list[Any] | None:
-        """Arrow's types of its cells, or None if they are not known."""
+    def column_of(self, origin: Origin, depth: Depth) -> Column | None:
+        """None if its type is not known. A column that does not exist has no fields."""
         if origin.name is None or origin.node.is_cached:
             return None
 
         schema = self.resolver.schema_of(origin.node, depth)
         if schema.is_closed and origin.name not in schema.columns:
-            return []
-        fields = fields_in(origin.name, schema.columns.get(origin.name, Column()))
-        return [field.type for field in fields] or None
+            return Column()
+        column = schema.columns.get(origin.name, Column())
+        return column if column.fields and arrow.is_installed() else None
+
+    def plain_type_names(self, column: Column) -> list[str] | None:
+        """The names of its types, if these tell all about them."""
+        known = self.prober.type_names if self.prober else {}
+        names = [known.get(field, "") for field in column.fields]
+        return names if all(names) else None
 
     def known_kinds(self, origin: Origin, depth: Depth = Depth.SAMPLE) -> set[str] | None:
-        types = self.types_of(origin, depth)
-        if types is None:
+        column = self.column_of(origin, depth)
+        if column is None:
             return None
 
+        names = self.plain_type_names(column)
+        if names is not None:
+            return {ARROW_KINDS[name] for name in names if name != "null"}
+
         kinds = set()
-        for type_ in types:
-            if arrow.name_of(type_) == "null":
+        for field in fields_in("", column):
+            if arrow.name_of(field.type) == "null":
                 continue
-            kind = kind_of_type(type_)
+            kind = kind_of_type(field.type)
             if kind is None:
                 return None
             kinds.add(kind)
         return kinds
+
+    def is_ordered(self, column: Column) -> bool:
+        """Whether one of its types has ordered categories."""
+        if self.plain_type_names(column) is not None:
+            return False
+        return any(getattr(field.type, "ordered", False) for field in fields_in("", column))
 
     # Jobs.
 
@@ -153,10 +169,10 @@ class Inspector:
         if isinstance(operation, nodes.ReadFiles) and operation.files.name != "parquet":
             return []
 
-        types = self.types_of(origin)
-        if types is None and not (must_know and arrow.is_installed()):
+        column = self.column_of(origin, Depth.SAMPLE)
+        if column is None and not (must_know and arrow.is_installed()):
             return None
-        if types is not None and not any(getattr(type_, "ordered", False) for type_ in types):
+        if column is not None and not self.is_ordered(column):
             return []
 
         found = self.survey(origin, surveys.Dictionaries(origin.name))

@@ -15,6 +15,7 @@ from gristmill._plan.nodes import (
     MapGroups,
     Node,
     Operation,
+    ReadFiles,
     Rename,
     Require,
     Sample,
@@ -40,7 +41,7 @@ def jobs_before(last: Node, others: Container[Node] = ()) -> list[Node]:
         reading_jobs = readers.pop(node)
         is_computed = node.operation.is_shuffle or capture_of(node.operation)
         is_shared = is_computed and len(reading_jobs) > 1
-        needs_job = isinstance(node.operation, (Head, Counted))
+        needs_job = isinstance(node.operation, (Head, Counted)) and not is_counted_in_place(node)
         if node.is_cached or is_shared or needs_job or node in others:
             jobs.append(node)
             reading_jobs = {node}
@@ -48,6 +49,17 @@ def jobs_before(last: Node, others: Container[Node] = ()) -> list[Node]:
         for input_ in node.inputs:
             readers.setdefault(input_, set()).update(reading_jobs)
     return jobs[::-1]
+
+
+def is_counted_in_place(node: Node) -> bool:
+    """Whether it numbers the rows of Parquet files, whose footers tell how many each task gets."""
+    if not isinstance(node.operation, Counted) or node.is_cached:
+        return False
+
+    (input_,) = node.inputs
+    read = input_.operation
+    is_parquet = isinstance(read, ReadFiles) and read.files.name == "parquet" and not read.decoder
+    return is_parquet and not input_.is_cached
 
 
 def stored_for_columns(last: Node, unresolved: Container[Node] = ()) -> set[Node]:

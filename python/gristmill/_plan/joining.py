@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING, Callable
 
 from gristmill._codec.readings import Reading
 from gristmill._codec.schemas import Column
-from gristmill._operators import choosing, columns, ends, groups, joins, readings
+from gristmill._operators import columns, groups, joins, readings
 from gristmill._operators.base import Operator
 from gristmill._plan import nodes
-from gristmill._plan.graph import VALUES, Flow, Step
+from gristmill._plan.graph import VALUES, Files, Flow, Step
 from gristmill._plan.matching import Match, match_of
 from gristmill._plan.nodes import Node, Schema
 from gristmill._plan.origins import Origin
@@ -51,6 +51,12 @@ class Side:
         self.schema = replace(self.schema, columns=renamed(self.schema.columns, {old_name: name}))
         self.keys = [name if key == old_name else key for key in self.keys]
         self.hidden.append(name)
+
+    def is_plain_parquet(self) -> bool:
+        """Whether its rows come straight from Parquet files that all have the same columns."""
+        files = self.flow.source
+        is_parquet = isinstance(files, Files) and files.name == "parquet"
+        return is_parquet and self.schema.is_closed and not unseen_names(self.schema)
 
     def ended(self) -> Flow:
         end = joins.Side.of(self.keys, self.needs_keys, unseen_names(self.schema))
@@ -107,7 +113,7 @@ def join_rows(lowering: Lowering, join: nodes.JoinRows, node: Node, *flows: Flow
 
     merge = merge_for(replace(join, left_keys=left.keys, right_keys=right.keys), left, right)
     merge.trusts_keys = all(match.is_checked for match in matches)
-    step = Step(name_of_join(join.how), (left.ended(), right.ended()), merge, merge.broadcast())
+    step = step_of(merge, left, (left.ended(), right.ended()))
     flow = Flow(step, (VALUES,), is_table=left.flow.is_table or right.flow.is_table)
     if after:
         flow = Flow(flow, tuple(after))
@@ -115,38 +121,33 @@ def join_rows(lowering: Lowering, join: nodes.JoinRows, node: Node, *flows: Flow
 
 
 def semi_join(lowering: Lowering, join: nodes.SemiJoin, node: Node, *flows: Flow) -> Flow:
-    """Joins with the right side's distinct keys, under names that no left column has."""
+    """The right side has only its key columns."""
     left = side_of(lowering, join.left_keys, node.inputs[0], flows[0])
-    keys = [f"{RIGHT_KEY}{n}" for n in range(len(join.right_keys))]
-    is_strict = False
-    rename = columns.Rename(dict(zip(join.right_keys, keys)), is_strict)
-    right = Flow(flows[1], (unlabelled(rename),))
-
+    right = side_of(lowering, join.right_keys, node.inputs[1], flows[1])
+    left.schema = lowering.resolver.best_known(node.inputs[0])
     matches = matches_of(lowering, join, node)
-    for position, (key, match) in enumerate(zip(keys, matches)):
-        left_reading, right_reading = match.readings
-        if left_reading:
-            left.read_key(position, left_reading, f"{READ_KEY}left_{position}")
-        if right_reading:
-            right = Flow(right, (readings.MatchingKey(key, key, right_reading),))
-    if any(match.readings[1] for match in matches):
-        # Different texts may have become one key.
-        tuple_columns = ()
-        keyed = Flow(right, (ends.ByColumns({"keys": keys}, tuple_columns, keys),))
-        right = Flow(Step("distinct", (keyed,), descends=False, keeps_first=True), (VALUES,))
+    for position, match in enumerate(matches):
+        for word, side, reading in zip(("left", "right"), (left, right), match.readings):
+            if reading:
+                side.read_key(position, reading, f"{READ_KEY}{word}_{position}")
 
-    needs_right_keys = True
-    sides = (
-        Flow(left.flow, (joins.Side.of(left.keys, left.needs_keys, ()),)),
-        Flow(right, (joins.Side.of(keys, needs_right_keys, keys),)),
-    )
-    merge = joins.JoinRows("left" if join.is_anti else "inner", left.keys, keys, "_right")
+    columns_to_announce = ()
+    only_filters = True
+    left_end = joins.Side.of(left.keys, left.needs_keys, columns_to_announce)
+    right_end = joins.Side(right.keys, right.needs_keys, columns_to_announce, only_filters)
+    sides = (Flow(left.flow, (left_end,)), Flow(right.flow, (right_end,)))
+
+    how = "anti" if join.is_anti else "semi"
+    merge = joins.JoinRows(how, left.keys, right.keys, "_right")
     merge.trusts_keys = all(match.is_checked for match in matches)
-    step = Step("anti_join" if join.is_anti else "semi_join", sides, merge, merge.broadcast())
-    flow = Flow(step, (VALUES,), is_table=left.flow.is_table)
-    if join.is_anti:
-        flow = Flow(flow, (choosing.Unmatched(keys[0]),))
-    return without(flow, keys + left.hidden)
+    step = step_of(merge, left, sides)
+    return without(Flow(step, (VALUES,), is_table=left.flow.is_table), left.hidden)
+
+
+def step_of(merge: joins.JoinRows, left: Side, sides: tuple[Flow, Flow]) -> Step:
+    broadcast = merge.broadcast()
+    streams_left = broadcast in ("inner", "left") and left.is_plain_parquet()
+    return Step(name_of_join(merge.how), sides, merge, broadcast, streams_left)
 
 
 def without(flow: Flow, hidden: list[str]) -> Flow:

@@ -372,12 +372,12 @@ class Lowering:
         operator.doubted_columns = doubted
         partials = Flow(flow, (operator,))
 
+        input_types = totals.input_types(aggregate, schema)
         if any(total.function == "count_distinct" for total in aggregate.totals):
-            merging = physical.Merging(totals=description, is_last=False, types=None)
+            merging = physical.Merging(totals=description, is_last=False, input_types=input_types)
             partials = Flow(Step("count_distinct", (partials,), merging=merging))
 
-        types = totals.known_types(aggregate, schema)
-        merging = physical.Merging(totals=description, is_last=True, types=types)
+        merging = physical.Merging(totals=description, is_last=True, input_types=input_types)
         return Flow(Step("agg", (partials,), merging=merging), (VALUES,))
 
     def shuffle(self, shuffle: nodes.Shuffle, _: Node, flow: Flow) -> Flow:

@@ -151,7 +151,7 @@ class Unnest(Operation):
 @dataclass(frozen=True, eq=False)
 class Cast(Operation):
     targets: dict[str, Target]
-    # The same types as columns. Without pyarrow, these have no types.
+    # The same types as columns. Without pyarrow, lists have no types.
     columns: Columns
     is_strict: bool
 

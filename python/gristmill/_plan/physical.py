@@ -23,6 +23,7 @@ class Source(TypedDict):
 
     name: str
     maps: bool
+    is_streamed: bool
 
 
 class Step(TypedDict):
@@ -48,7 +49,10 @@ class Route(TypedDict, total=False):
 
     takes: Literal["rows", "tables", "views", "nothing"]
     reads: list[str] | None
+    operators: list[dict[str, Any]]
     end: object
+    counts_by_task: bool
+    announces_columns: bool
     batch_rows: int
     keeps_empty: bool
     may_need_actors: bool
@@ -75,14 +79,14 @@ class Merging(TypedDict):
 
     totals: dict[str, Any]
     is_last: bool
-    types: str | None
+    input_types: dict[str, Any]
 
 
 class Join(TypedDict):
     """`ByName`."""
 
     keys: list[list[str]]
-    keeps: list[bool]
+    how: str
     suffix: str
     rare_left_names: Sequence[str]
     has_open_left: bool

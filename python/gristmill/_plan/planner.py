@@ -1,8 +1,9 @@
 """Turns the graph of a Dataset into the steps of a job, and fuses adjacent functions.
 
-Operators after a shuffle run in its reducers, unless several flows read the shuffle. A flow that
-several others read is computed once, and stored between steps. Operators after a union run in each
-of its branches, so a union's records are stored only if a later step needs them all in one dataset.
+Operators after a shuffle run in its reducers, unless several flows read the shuffle. After a sort,
+they do so only if they call no function. A flow that several others read is computed once, and
+stored between steps. Operators after a union run in each of its branches, so a union's records are
+stored only if a later step needs them all in one dataset.
 """
 
 from __future__ import annotations
@@ -17,8 +18,7 @@ from gristmill._client.errors import UsageError
 from gristmill._client.stored import Stored
 from gristmill._operators.base import Operator
 from gristmill._operators.joins import JoinRows
-from gristmill._operators.totals import Totals
-from gristmill._operators.views import Open, with_narrow_map, with_views
+from gristmill._operators.views import with_narrow_map, with_views
 from gristmill._plan import physical
 from gristmill._plan.captures import FunctionCapture
 from gristmill._plan.graph import (
@@ -32,16 +32,13 @@ from gristmill._plan.graph import (
     flows_of,
     sampled_from,
 )
+from gristmill._plan.routes import calls_no_function, route_into, route_of
 
 # Maximum steps of a job, and maximum sources of a step. They match engine/src/graph/mod.rs.
 MAX_STEPS = 256
 MAX_SOURCES = 16
 # Maximum length of a chain of operators. Each operator takes two frames of Python's call stack.
 MAX_OPERATORS = 100
-# The number of rows per batch when reading tables, unless the first function takes single rows.
-ROWS = 8192
-# The number of rows per batch if they are only counted.
-COUNTED_ROWS = 16 * ROWS
 
 
 class Source(NamedTuple):
@@ -55,6 +52,8 @@ class Source(NamedTuple):
     capture: FunctionCapture | None = None
     # Whether the origin is a shuffle that nothing else reads.
     is_alone: bool = False
+    # Whether that shuffle is a sort.
+    is_sorted: bool = False
     # The capabilities that the functions of the chain require.
     requires: tuple[str, ...] = ()
 
@@ -91,65 +90,10 @@ def draws(chain: Sequence[Operator]) -> bool:
     return any(operator.uses_random_numbers for operator in chain)
 
 
-def route_of(chain: Sequence[Operator]) -> physical.Route:
-    route: physical.Route = {}
-    if chain and chain[-1].end:
-        route["end"] = chain[-1].end
-
-    for operator in chain:
-        function = operator.function_with_options
-        if function and not function.needs_actors:
-            route["may_need_actors"] = True
-
-    if len(chain) < 2:
-        return route
-
-    beginning, reader = chain[:2]
-    reads_tables = beginning.is_beginning and reader.takes_tables
-    if not reads_tables:
-        return route
-
-    if isinstance(reader, Open):
-        return {
-            **route,
-            "takes": "views",
-            "reads": reader.reads,
-            "batch_rows": ROWS,
-            "keeps_empty": reader.keeps_tables,
-        }
-
-    if reader.batch_rows:
-        batches_per_read = max(1, ROWS // reader.batch_rows)
-        return {
-            **route,
-            "takes": "tables",
-            "batch_rows": reader.batch_rows * batches_per_read,
-            "keeps_empty": "end" in route,
-        }
-
-    if isinstance(reader, Totals):
-        return {**route, "takes": "nothing", "reads": reader.reads, "batch_rows": ROWS}
-    if reader.end == "count":
-        return {"takes": "nothing", "end": "count", "batch_rows": COUNTED_ROWS}
-    return {**route, "takes": "nothing", "batch_rows": ROWS, "keeps_empty": True}
-
-
-def route_into(sort: Step) -> physical.Route:
-    """What the tasks that write the input of a sort must know about it."""
-    route = physical.Route(descends=sort.descends)
-    if sort.keeps_first:
-        route["needed"] = "firsts"
-    elif sort.limit is not None:
-        route["needed"] = {"best": sort.limit}
-    return route
-
-
 def description_of(join: JoinRows) -> physical.Join:
-    keeps_left = join.how in ("left", "full")
-    keeps_right = join.how in ("right", "full")
     return physical.Join(
         keys=join.keys,
-        keeps=[keeps_left, keeps_right],
+        how=join.how,
         suffix=join.suffix,
         rare_left_names=join.rare_left_names,
         has_open_left=join.has_open_left,
@@ -242,7 +186,12 @@ class Planner:
             self.concatenated(with_operators(sources, sink))
             return
 
-        name, chain = self.read(self.single(sources))
+        source = self.single(sources)
+        if source.is_sorted:
+            self.written(source._replace(chain=(*source.chain, *sink)))
+            return
+
+        name, chain = self.read(source)
         if chain:
             self.add_step("map", [(name, (*chain, *sink))])
         else:
@@ -274,7 +223,8 @@ class Planner:
             sources = [Source(step)]
         elif step.reduces() or step.parts:
             name = self.add_shuffle(step)
-            sources = [Source(name, is_alone=bool(step.reduce))]
+            is_sorted = step.descends is not None
+            sources = [Source(name, is_alone=bool(step.reduce) or is_sorted, is_sorted=is_sorted)]
         else:
             sources = self.released(self.branches(flow))
             while len(sources) > MAX_SOURCES:
@@ -402,6 +352,9 @@ class Planner:
         # only a map task can skip records.
         has_options = any(operator.function_with_options for operator in chain)
         needs_map_task = draws(chain) or has_options
+        if source.is_sorted and not calls_no_function(chain):
+            # Functions get more and smaller tasks that way, which a checkpoint can save.
+            needs_map_task = True
         if needs_map_task or not source.is_alone:
             return origin, chain
 
@@ -475,13 +428,18 @@ class Planner:
         number = len(self.described)
         name = f"{number + 1}-{kind}"
         self.numbers[name] = number
-        for index, (_, chain) in enumerate(sources):
+        described_sources = []
+        for index, (source, chain) in enumerate(sources):
             self.chains[f"{number}/{index}"] = chain
+            is_streamed = index == 0 and step.streams_left
+            described_sources.append(
+                physical.Source(name=source, maps=bool(chain), is_streamed=is_streamed)
+            )
         self.chains[f"{number}/reduce"] = (step.reduce,) if step.reduce else ()
 
         described = physical.Step(
             name=name,
-            sources=[physical.Source(name=source, maps=bool(chain)) for source, chain in sources],
+            sources=described_sources,
             reduces=step.reduces(),
             repeat=None,
             join=step.broadcast,

@@ -26,7 +26,7 @@ from gristmill._plan.inference import (
     refuse_unclear_dates,
     types_of,
 )
-from gristmill._plan.nodes import OPEN, ReadFiles, ReadStored, Schema
+from gristmill._plan.nodes import OPEN, Node, ReadFiles, ReadStored, Schema
 from gristmill._plan.schema import Depth, Sources
 
 # The records of JSON that are read for `Depth.SAMPLE`.
@@ -39,6 +39,8 @@ class Template(NamedTuple):
     stream: bytes
     # For each of its fields: the name, and the number of rows that had it.
     fields: list[tuple[str, int]]
+    # For each field: the name of its type as in `arrow.name_of`, if that tells all. Else empty.
+    type_names: list[str]
 
 
 class Found(NamedTuple):
@@ -69,13 +71,19 @@ class Prober(Sources):
         self.typed: dict[Files, Files] = {}
         # The sources of JSON whose chosen columns have been checked.
         self.checked: set[Files] = set()
-        self.sizes: dict[Stored, dict[int, int]] = {}
+        self.sizes: dict[Stored | Node, dict[int, int]] = {}
+        # See `Template.type_names`. They spare importing pyarrow, which outlasts a small job.
+        self.type_names: dict[StoredField, str] = {}
 
-    def task_sizes(self, stored: Stored) -> dict[int, int]:
-        if stored not in self.sizes:
-            counting = Flow(stored, (VALUES, numbering.CountTask()))
-            self.sizes[stored] = dict(self.run(counting, STORED, None).values())
-        return self.sizes[stored]
+    def task_sizes(self, source: Stored | Node, flow: Flow) -> dict[int, int]:
+        if source not in self.sizes:
+            counting = Flow(flow, (numbering.CountTask(),))
+            # Both the program and an interpreter may have counted records of a task.
+            sizes: Counter[int] = Counter()
+            for task, count in self.run(counting, STORED, None).values():
+                sizes[task] += count
+            self.sizes[source] = dict(sizes)
+        return self.sizes[source]
 
     def schema_of(self, read: ReadFiles | ReadStored, depth: Depth) -> Schema:
         if isinstance(read, ReadStored):
@@ -240,6 +248,10 @@ class Prober(Sources):
                 return []
 
             tasks.append(found_in(value))
+            for template in tasks[-1].templates:
+                for (name, _), type_name in zip(template.fields, template.type_names):
+                    self.type_names[template.stream, name] = type_name
+
             rows += tasks[-1].rows
             if max_rows is not None and rows >= max_rows:
                 break

@@ -92,7 +92,8 @@ def columns_within(name: str, column: Column, separator: str | None) -> Columns:
 
 def with_casts(cast: nodes.Cast, schema: Schema) -> Schema:
     is_ordered = schema.is_ordered and cast.columns.keys() <= schema.columns.keys()
-    return replace(schema, columns={**schema.columns, **cast.columns}, is_ordered=is_ordered)
+    columns = cast.columns if arrow.is_installed() else dict.fromkeys(cast.columns, Column())
+    return replace(schema, columns={**schema.columns, **columns}, is_ordered=is_ordered)
 
 
 def with_index(index: nodes.RowIndex, schema: Schema) -> Schema:
@@ -101,10 +102,7 @@ def with_index(index: nodes.RowIndex, schema: Schema) -> Schema:
 
     column = Column()
     if arrow.is_installed():
-        import pyarrow
-
         # A declared type would make dictionaries pass through Arrow, which may not hold them.
         has_table = any(other.origin >= OF_TABLE for other in schema.columns.values())
-        fields = stored([pyarrow.field(index.name, pyarrow.int64())])
-        column = Column(fields, DECLARED if has_table else INFERRED)
+        column = schemas.column_of_alias("int64", DECLARED if has_table else INFERRED)
     return replace(schema, columns={index.name: column, **schema.columns})

@@ -11,6 +11,7 @@ from gristmill._codec.schemas import Column, Columns, declared_in
 from gristmill._operators import choosing, columns, numbering, reshaping
 from gristmill._plan import nodes
 from gristmill._plan.graph import Flow, stored_in
+from gristmill._plan.jobs import is_counted_in_place
 from gristmill._plan.nodes import Node
 from gristmill._plan.reshaped import columns_within
 
@@ -35,8 +36,7 @@ def unnest(lowering: Lowering, operation: nodes.Unnest, node: Node, flow: Flow) 
 
 def cast(lowering: Lowering, operation: nodes.Cast, node: Node, flow: Flow) -> Flow:
     flow, known = prepared(lowering, list(operation.targets), node, flow)
-    types = declared_in(operation.columns)
-    arguments = (declared_in(known), operation.targets, types, operation.is_strict)
+    arguments = (declared_in(known), operation.targets, operation.columns, operation.is_strict)
     return reshaped(flow, reshaping.CastColumns(*arguments))
 
 
@@ -59,20 +59,23 @@ def counted(_: Lowering, __: nodes.Counted, ___: Node, flow: Flow) -> Flow:
     return flow
 
 
-def row_index(lowering: Lowering, index: nodes.RowIndex, _: Node, flow: Flow) -> Flow:
-    sizes = task_sizes(lowering, flow)
+def row_index(lowering: Lowering, index: nodes.RowIndex, node: Node, flow: Flow) -> Flow:
+    sizes = task_sizes(lowering, node, flow)
     return Flow(flow, (numbering.RowIndex(sizes, index.name, index.offset),))
 
 
-def split_by_number(lowering: Lowering, split: nodes.SplitByNumber, _: Node, flow: Flow) -> Flow:
-    sizes = task_sizes(lowering, flow)
+def split_by_number(lowering: Lowering, split: nodes.SplitByNumber, node: Node, flow: Flow) -> Flow:
+    sizes = task_sizes(lowering, node, flow)
     return Flow(flow, (numbering.SplitByNumber(sizes, split.fractions, split.part, split.seed),))
 
 
-def task_sizes(lowering: Lowering, flow: Flow) -> dict[int, int]:
+def task_sizes(lowering: Lowering, node: Node, flow: Flow) -> dict[int, int]:
     """The records of each task. Empty while the plan is only checked, and nothing is stored."""
-    stored = stored_in(flow)
-    return lowering.resolver.sources.task_sizes(stored) if stored else {}
+    (counted_node,) = node.inputs
+    source = stored_in(flow)
+    if source or is_counted_in_place(counted_node):
+        return lowering.resolver.sources.task_sizes(source or counted_node, flow)
+    return {}
 
 
 def split_by_key(lowering: Lowering, split: nodes.SplitByKey, node: Node, flow: Flow) -> Flow:

@@ -15,7 +15,7 @@ from gristmill._codec import schemas
 from gristmill._codec.schemas import OF_TABLE, Column, Columns
 from gristmill._codec.tables import missing_column
 from gristmill._plan import nodes, reshaped
-from gristmill._plan.graph import Files
+from gristmill._plan.graph import Files, Flow
 from gristmill._plan.nodes import OPEN, Node, Operation, Schema, nodes_of
 from gristmill._plan.totals import schema_of_totals
 from gristmill._script.subscripts import fields_read
@@ -45,8 +45,8 @@ class Sources:
         """The source, with inferred types, and with nulls for named columns that a file lacks."""
         return read.files
 
-    def task_sizes(self, stored: Stored) -> dict[int, int]:
-        """The number of records in each task that reads them, by the task's number."""
+    def task_sizes(self, source: Stored | Node, flow: Flow) -> dict[int, int]:
+        """The number of records in each task of a flow that only reads `source`, by task number."""
         return {}
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from gristmill._codec import arrow, schemas
-from gristmill._codec.schemas import INFERRED, OF_TABLE, Column, Columns
+from gristmill._codec.schemas import INFERRED, OF_TABLE, Column
 from gristmill._plan.nodes import Aggregate, Schema, Total
 
 if TYPE_CHECKING:
@@ -84,6 +84,7 @@ def column_of(total: Total, source: Column, origin: int | None) -> Column:
 
 
 def field_of(total: Total, source: pa.Field | None) -> pa.Field | None:
+    """The field that `result_types` in engine/src/totals/mod.rs gives to a total."""
     import pyarrow
 
     if total.function in COUNTS:
@@ -126,12 +127,8 @@ def type_of_sum(type_: pa.DataType) -> pa.DataType | None:
     return None
 
 
-def known_types(aggregate: Aggregate, schema: Schema) -> str | None:
-    """An empty batch with the result's columns whose types are certain, in hexadecimal."""
-    if not reads_typed_column(aggregate, schema) or not arrow.is_installed():
-        return None
-
-    columns = schema_of_totals(aggregate, schema).columns
-    typed: Columns = {name: column for name, column in columns.items() if column.origin >= OF_TABLE}
-    batch = schemas.empty_batch(typed)
-    return bytes(arrow.serialised(batch)).hex()
+def input_types(aggregate: Aggregate, schema: Schema) -> dict[str, Any]:
+    """The columns that the totals read and whose types are certain, as the program takes them."""
+    read = {name: schema.columns.get(name, Column()) for name in columns_read(aggregate)}
+    typed = {name: column for name, column in read.items() if column.origin >= OF_TABLE}
+    return schemas.described(typed if arrow.is_installed() else {})

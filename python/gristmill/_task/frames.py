@@ -50,6 +50,7 @@ class Down(Numbered):
     END = auto()
     PREPARE = auto()
     MARKS = auto()
+    BYPASSED = auto()
 
 
 class Up(Numbered):
@@ -85,6 +86,7 @@ class Up(Numbered):
     SPENT = auto()
     TURN = auto()
     FILE_END = auto()
+    OPERATE = auto()
 
 
 class Site(Numbered):

@@ -88,6 +88,11 @@ class Opening(Protocol):
         """
 
 
+class Bypassable(Protocol):
+    def skip(self, rows: int) -> None:
+        """Continues as if it had got so many rows."""
+
+
 class Limit(Protocol):
     """The operator that ends a task early."""
 
@@ -130,6 +135,8 @@ class Task:
         # The task's windows and `Open` operators, in reverse chain order.
         self.windows: list[Deferring] = []
         self.openings: list[Opening] = []
+        # The operators that the program may apply itself to the first batches, in chain order.
+        self.bypassable: list[Bypassable] = []
         self.limit: Limit | None = None
         # Whether it only makes some calls for a task of another interpreter.
         self.is_helper = False

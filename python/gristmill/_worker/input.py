@@ -276,6 +276,10 @@ class Input:
     def marks(self, data: bytes) -> None:
         self.marked_rows = memoryview(data).cast("I")
 
+    def bypassed(self, data: bytes) -> None:
+        for operator, (rows,) in zip(self.task.bypassable, struct.iter_unpack("<Q", data)):
+            operator.skip(rows)
+
     def view(self, data: bytes) -> None:
         view_number = self.view_count - 1
         source = Source.from_frame(view_number, self.content_of(data))
@@ -550,6 +554,7 @@ HANDLERS: dict[Down, Callable[[Input, bytes], None]] = {
     Down.COLUMNS: Input.columns,
     Down.BATCH: Input.batch,
     Down.MARKS: Input.marks,
+    Down.BYPASSED: Input.bypassed,
     Down.VIEW: Input.view,
     Down.ECHO: Input.echo,
     Down.PAIRS: Input.pairs,

@@ -123,7 +123,6 @@ OPERATORS = (
     numbering.SplitByNumber,
     choosing.SplitByColumns,
     choosing.SplitByFunction,
-    choosing.Unmatched,
     choosing.LeftPairs,
     declared.DeclaredRows,
     declared.DeclaredCells,

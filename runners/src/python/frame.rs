@@ -85,6 +85,9 @@ pub(crate) enum Down {
     /// Announces that the pair `(True, None)`, which separates groups, belongs before some rows of the next `Columns`
     /// or `Batch`, or at its end. The payload has the numbers of these rows, of 32 bits each.
     Marks,
+    /// For each operator that this program has applied to the task's earlier batches, the number of rows that it has
+    /// got, in 64 bits.
+    Bypassed,
 }
 
 numbered! {
@@ -163,6 +166,11 @@ numbered! {
         /// The task has sent all output of its first files, and none of the later ones. The payload is the number of
         /// these files (32 bits).
         FileEnd,
+        /// Asks the engine to apply an operator. The payload has the first row of the result that is wanted (64 bits),
+        /// the length of the operator's JSON (32 bits), that JSON, and a stream of Arrow. The answer is empty if the
+        /// operator declines, and else a stream and a byte that says whether it has the last row. The program then
+        /// holds back all input until `Resume`.
+        Operate,
     }
 }
 
@@ -273,6 +281,6 @@ mod tests {
     #[test]
     fn an_unknown_kind_is_an_error() {
         assert_eq!(first(&[0, 0, 0, 0, Up::Failed as u8]).unwrap().unwrap().kind, Up::Failed);
-        assert!(first(&[0, 0, 0, 0, Up::FileEnd as u8 + 1]).is_err());
+        assert!(first(&[0, 0, 0, 0, Up::Operate as u8 + 1]).is_err());
     }
 }

@@ -96,20 +96,21 @@ fn job(file: Arc<File>, rows: Rows, pass: Option<Pass>) -> Box<dyn Job> {
 
     let unloaded = job_with(file.clone(), rows.clone(), pass.clone(), None);
     let Some(pass) = pass else { return unloaded };
-    let Some(dataset) = pass.broadcast() else { return unloaded };
+    let Some(side) = pass.broadcast() else { return unloaded };
 
     let probe_pass = pass.clone();
     let load: Load = Box::new(move |parts, _, _| {
         let digests =
             if file.checkpoint.is_some() { parts.iter().map(|part| Digest::of(part)).collect() } else { Vec::new() };
         let table = match file.flags.plan.as_ref().and_then(|plan| plan.join(&probe_pass)) {
-            Some(by_name) => join::Table::load(by_name, dataset, parts).map(|table| Table::ByName(table.into())),
+            Some(by_name) => join::Table::load(by_name, side, parts).map(|table| Table::ByName(table.into())),
             None => probe::table(parts).map(|table| Table::Pairs(table.into())),
         };
         let Some(table) = table else { return Ok(None) };
         let broadcast = (table, digests);
         Ok(Some(job_with(file.clone(), rows.clone(), Some(probe_pass.clone()), Some(broadcast))))
     });
+    let dataset = if pass.reads_input() { 0 } else { side };
     Box::new(LookupJob::new(&pass, dataset, unloaded, load))
 }
 
@@ -191,10 +192,10 @@ pub fn fuzz(bytes: &[u8]) {
     let _ = output::census::Census::default().pairs(bytes);
     let _ = Packer::default().pack_list(bytes, 3, &mut Vec::new());
     let _ = probe::table(&[bytes]);
-    let by_name = serde_json::json!({"keys": [["a"], ["a"]], "keeps": [true, true], "suffix": "_"});
+    let by_name = serde_json::json!({"keys": [["a"], ["a"]], "how": "full", "suffix": "_"});
     let by_name = serde_json::from_value(by_name).expect("it is a join");
     let probing = join::Table::load(&by_name, 0, &[bytes]).map(|table| join::Joiner::probing(&by_name, table.into()));
-    for mut joiner in probing.into_iter().chain([join::Joiner::merging(&by_name, std::env::temp_dir())]) {
+    for mut joiner in probing.into_iter().chain([join::Joiner::merging(&by_name)]) {
         let router = &mut input::router::Router::new(Takes::Rows, Default::default());
         let _ = joiner.push(bytes, router, &mut Vec::new()).and_then(|_| joiner.finish(router, &mut Vec::new()));
     }
@@ -214,6 +215,7 @@ pub fn fuzz(bytes: &[u8]) {
     let mut packed = gristmill_engine::row::Unpacker::default();
     let _ = packed.push(bytes).map(|()| packed.take(true));
     let _ = input::router::Router::new(Takes::Views, Default::default()).write_view(bytes, &mut Vec::new());
+    let _ = input::router::operate(bytes);
     let _ = (frame::first(bytes), frame::Address::split(bytes));
     codec::cells::fuzz(bytes);
     codec::parser::fuzz(bytes);

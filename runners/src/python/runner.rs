@@ -7,6 +7,8 @@ use gristmill_engine::error::{Error, Message};
 use gristmill_engine::job::sharing::{Offers, Sharing};
 use gristmill_engine::job::{Context, Job, Observer};
 use gristmill_engine::mem::digest::Digest;
+use gristmill_engine::operators::Chain;
+use gristmill_engine::order::Scatter;
 use gristmill_engine::row::{Batch, Rows};
 use gristmill_engine::runner::packed::Meaning;
 use gristmill_engine::runner::{Attempt, AttemptError, Counters, EncodeBatch, Input, Runner, Session, Stage};
@@ -27,7 +29,7 @@ use super::interpreter::file::File;
 use super::interpreter::reports::{Precaution, failed};
 use super::output::outlet::Outlet;
 use super::output::packer::Unmapped;
-use super::plan::{self, ByName, End, Plan, Route, Takes, function_name};
+use super::plan::{self, ByName, End, Plan, Route, Sort, Takes, function_name};
 use super::steps;
 use super::task::delivery::Delivery;
 use super::task::limit::{Limit, Limited};
@@ -64,6 +66,7 @@ impl EncodeBatch for Functions {
     fn encode(&self, batch: &Batch, _: &dyn Observer, out: &mut Vec<u8>) -> Result<(), Message> {
         let Route { takes, reads, .. } = self.route(Stage::Map);
         match takes {
+            _ if self.join().is_some() => Ok(batch.store(&mut Vec::new(), out)?),
             Takes::Views => views::frame(batch, reads.as_deref(), out),
             _ => {
                 let as_arrow = takes == Takes::Tables || self.file.defined().is_some_and(|file| file.arrow);
@@ -112,6 +115,10 @@ impl Functions {
         self.plan().and_then(|(plan, pass)| plan.join(pass))
     }
 
+    fn sort(&self) -> Option<&Sort> {
+        self.plan().and_then(|(plan, pass)| plan.sort(pass))
+    }
+
     fn joining(&self) -> Option<Joining> {
         let graph = self.file.defined().and_then(|defined| defined.graph.as_ref());
         let step = graph.zip(self.pass.as_ref()).and_then(|(graph, pass)| graph.steps.get(pass.step));
@@ -119,11 +126,7 @@ impl Functions {
         let joiner = match &self.table {
             Some((Table::Pairs(table), _)) => return Some(Joining::Pairs(Probe::new(table.clone(), keeps_unmatched))),
             Some((Table::ByName(table), _)) => Joiner::probing(self.join()?, table.clone()),
-            None => {
-                let join = self.join()?;
-                let loaded = self.file.interpreters.loaded.get()?;
-                Joiner::merging(join, loaded.place.files.path().into())
-            }
+            None => Joiner::merging(self.join()?),
         };
         Some(Joining::ByName(Box::new(joiner)))
     }
@@ -165,14 +168,16 @@ impl Functions {
         let shares = self.file.shares() && guard.is_some_and(|guard| !guard.has(Precaution::NoHelpers));
         let isolates = guard.is_some_and(|guard| guard.has(Precaution::Actors));
 
-        let Route { takes, reads, end, keeps_empty, descends, needed, doubts, .. } = self.route(attempt.stage);
+        let Route { takes, reads, operators, end, counts_by_task, keeps_empty, descends, needed, doubts, .. } =
+            self.route(attempt.stage);
         let compress = if let End::Table { compress: Some(name), .. } = &end { name.parse().ok() } else { None };
         let is_last = attempt.stage == Stage::Reduce || attempt.reduces == 0;
         let encoder = if self.rows.writes && is_last { self.file.flags.rows.encoder(compress) } else { None };
         let mut outlet = Outlet::new(end, encoder, attempt.task, self.reads_no_rows())
-            .for_sort(descends, needed)
+            .for_reader(descends, needed)
             .with_doubts(doubts);
         outlet.reports_count = self.plan().is_some_and(|(plan, _)| plan.reports_count);
+        outlet.counted_task = counts_by_task.then_some(attempt.task);
 
         let settings = Settings {
             pass: self.pass.as_ref(),
@@ -192,6 +197,10 @@ impl Functions {
         let mut feeder = Feeder::new(attempt, &settings, self.joining(), outlet);
         feeder.router.reads = reads;
         feeder.router.keeps_tables = keeps_empty;
+        feeder.router.operators = operators.map(|operators| Chain::new(operators, attempt.task));
+        if let Some(sort) = self.sort() {
+            feeder.read_sorted(sort.ties);
+        }
         if attempt.stage == Stage::Map
             && let Some(results) = self.plan().and_then(|(plan, pass)| plan.results(pass))
         {
@@ -215,6 +224,15 @@ impl Functions {
         task.entries()
     }
 
+    /// Whether the tasks of this pass are sure to need an interpreter.
+    fn needs_interpreter(&self) -> bool {
+        let Some((plan, pass)) = self.plan() else { return true };
+        let stage_needs_one = |stage| !self.route(stage).may_do_without_interpreter();
+        let maps_need_one = pass.work.maps() && stage_needs_one(Stage::Map);
+        let reducers_need_one = pass.work.shuffles() && stage_needs_one(Stage::Reduce);
+        maps_need_one || reducers_need_one || !plan.imports.is_empty()
+    }
+
     /// Whether an attempt needs no interpreter, because it only passes the pairs of a dataset to the shuffle.
     fn is_unmapped(&self, attempt: &Attempt<'_>) -> bool {
         attempt.stage == Stage::Map && self.pass.as_ref().is_some_and(|pass| !pass.work.maps())
@@ -230,7 +248,7 @@ impl Runner for Functions {
             )));
         }
 
-        let defined = self.file.load(folder, context)?;
+        let defined = self.file.load(folder, self.needs_interpreter(), context)?;
         self.file.import_ahead();
         self.actors.set_threads(context.exec.threads());
         if let Some(checkpoint) = &self.file.checkpoint {
@@ -260,7 +278,7 @@ impl Runner for Functions {
         let graph = match &file.flags.plan {
             _ if self.pass.is_some() => None,
             Some(plan) => Some(plan.graph.clone()),
-            None if steps::may_be_in(&text()) => file.load(folder, context)?.graph.clone(),
+            None if steps::may_be_in(&text()) => file.load(folder, self.needs_interpreter(), context)?.graph.clone(),
             None => None,
         };
 
@@ -317,15 +335,15 @@ impl Runner for Functions {
     }
 
     fn meaning(&self) -> Meaning {
-        if self.join().is_some() {
-            return Meaning { key: join::written_key, ..Meaning::default() };
+        if self.join().is_some() || self.sort().is_some() {
+            return Meaning::OF_BLOCKS;
         }
         Meaning { key: key::written, values: |value| Values::read(value).map_or(1, |values| values.n as u64) }
     }
 
     fn fingerprint(&self, attempt: &Attempt<'_>) -> Option<Digest> {
         let route = self.route(attempt.stage);
-        if self.is_unmapped(attempt) || self.is_partial(attempt.stage) || route.takes == Takes::Nothing {
+        if self.is_unmapped(attempt) || self.is_partial(attempt.stage) || route.calls_no_function() {
             return None;
         }
 
@@ -367,10 +385,14 @@ impl Runner for Functions {
         let file = &*self.file;
         let pass = self.pass.as_ref();
         if self.is_unmapped(attempt) {
+            if let Some(sort) = self.sort() {
+                return Ok(Box::new(Scatter::new(sort.keys(), attempt.task, attempt.reduces)));
+            }
+
             let side = pass.zip(attempt.split).and_then(|(pass, split)| pass.dataset_of(split.name));
             let side = side.ok_or_else(|| failed("its input is not the result of a step"))?;
             return Ok(match self.join() {
-                Some(join) => Box::new(Shuffling::new(join, side, attempt.reduces)),
+                Some(join) => Box::new(Shuffling::new(join, side, attempt)),
                 None => Box::new(Unmapped::new(side, attempt.reduces)),
             });
         }
@@ -394,7 +416,7 @@ impl Runner for Functions {
             Assigned::Now(Box::new(start()?))
         };
 
-        let calls_map_function = attempt.stage == Stage::Map && route.takes != Takes::Nothing;
+        let calls_map_function = attempt.stage == Stage::Map && !route.calls_no_function();
         if self.plan().is_some() && calls_map_function {
             // Report progress in records. Bytes read can be a poor measure: a `range` of any length is only a few bytes
             // of input.
@@ -443,7 +465,7 @@ impl Runner for Functions {
             input(&mut Framed { feeder: &mut feeder, writer })?;
 
             let write_failed = |source| Error::Write { action: "keep", path: "input".into(), source };
-            feeder.finish(&mut Vec::new()).map_err(|e| write_failed(std::io::Error::other(e)))?;
+            while !feeder.finish(&mut Vec::new()).map_err(|e| write_failed(std::io::Error::other(e)))? {}
             writer.write_all(&feeder.router.frames).map_err(write_failed)
         };
 

@@ -3,13 +3,14 @@
 
 #![expect(missing_docs, reason = "the real items have the documentation")]
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::io::{self, Write};
 use std::marker::PhantomData;
 use std::ops::Range;
 
 use super::columns::Columns;
-use super::{Cells, Column, FolderColumn, Group, Level, Outline, ReadAt, Scan, Value};
+use super::{Cells, Column, Derived, FolderColumn, Group, Level, Outline, ReadAt, Scan, StoredField, Value};
 use crate::codec::Compression;
 use crate::error::Message;
 
@@ -72,6 +73,14 @@ impl Batch {
         None
     }
 
+    pub(crate) fn of_nulls(_: usize) -> Option<Self> {
+        None
+    }
+
+    pub(crate) fn of_derived_types(_: &BTreeMap<&str, (&StoredField, Derived)>) -> Option<Self> {
+        None
+    }
+
     pub fn outline(_: &[Value<'_>]) -> Option<Outline> {
         None
     }
@@ -109,7 +118,7 @@ impl Batch {
         pub fn cells(self: &Self, usize) -> Result<Vec<Value<'_>>, Message>;
         pub fn column(self: &Self, usize) -> Result<Column<'_>, Message>;
         pub fn unscaled(self: &Self, usize) -> Option<(Vec<Value<'static>>, u8)>;
-        pub fn without_labels_of(self: &Self, &std::collections::BTreeSet<String>) -> Self;
+        pub fn without_labels_of(self: &Self, &BTreeSet<String>) -> Self;
         pub fn has_unread_columns(self: &Self) -> bool;
         pub fn whole_row(self: &Self, usize) -> Option<Self>;
         pub fn select(self: &Self, &[impl AsRef<str>]) -> Option<Self>;
@@ -129,17 +138,21 @@ impl Batch {
         pub fn evolved(self: &Self, &Self) -> Result<Self, String>;
         pub fn groups(self: &Self, &[String], usize) -> Option<Vec<Self>>;
         pub fn template(self: &Self) -> Result<Self, String>;
-        pub fn pack_cells(self: &Self, &mut dyn FnMut(&[u8])) -> Result<(), String>;
-        pub fn unpack(self: &Self, &[u8], &[usize]) -> Result<Self, String>;
+        pub fn row_sizes(self: &Self) -> Result<Vec<usize>, String>;
         pub fn can_be_packed(self: &Self) -> bool;
         pub fn pack(self: &Self, &mut dyn FnMut([&[u8]; 2])) -> Result<(), String>;
         pub(crate) fn row(self: &Self, usize) -> Result<Value<'_>, Message>;
-        pub(crate) fn describe_types(self: &Self, &[(&str, &str, bool)]) -> Result<Vec<u8>, String>;
-        pub(crate) fn check_depth(self: &Self) -> Result<(), String>;
+        pub(crate) fn describe_types(self: &Self, &[(&str, &str, Derived)]) -> Result<Vec<u8>, String>;
+        pub(crate) fn explode(self: &Self, &[String], bool, u64) -> Option<(Self, bool)>;
+        pub(crate) fn unnest(self: &Self, &BTreeSet<String>, Option<&str>) -> Option<Self>;
+        pub(crate) fn cast(self: &Self, &BTreeMap<String, StoredField>, bool) -> Option<Self>;
+        pub(crate) fn has_types_of(self: &Self, &BTreeMap<String, StoredField>) -> bool;
+        pub fn check_depth(self: &Self) -> Result<(), String>;
         pub(crate) fn bytes(self: &Self) -> usize;
         pub(crate) fn reached(self: &Self) -> u64;
         pub(crate) fn reaching(self: Self, u64) -> Self;
         pub(crate) fn type_names(self: &Self) -> Vec<String>;
+        pub fn plain_type_names(self: &Self) -> Vec<&'static str>;
         pub(crate) fn columns(self: &Self) -> Columns;
         pub(crate) fn typed_columns(self: &Self) -> Columns;
         pub(crate) fn written_with(self: &Self, &Self) -> Result<Self, String>;
@@ -151,7 +164,7 @@ impl Batch {
 pub(crate) struct Source(Infallible);
 
 impl Source {
-    pub(crate) fn new(batch: &Batch) -> Result<Self, String> {
+    pub(crate) fn new(batch: &Batch, _: Option<&Self>) -> Result<Self, String> {
         match batch.0 {}
     }
 
@@ -161,7 +174,8 @@ impl Source {
 
     unreachable_methods! {
         pub(crate) fn batch(self: &Self) -> Result<Batch, String>;
-        pub(crate) fn kind(self: &Self) -> &[u8];
+        pub(crate) fn kind(self: &Self) -> crate::mem::digest::Digest;
+        pub(crate) fn schema_bytes(self: &Self) -> usize;
         pub(crate) fn row_sizes(self: &Self) -> Vec<usize>;
     }
 }

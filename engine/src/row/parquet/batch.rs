@@ -5,7 +5,7 @@ use std::panic::{AssertUnwindSafe, RefUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use arrow_array::cast::AsArray as _;
-use arrow_array::types::{Decimal128Type, Float64Type, Int32Type, Int64Type};
+use arrow_array::types::Decimal128Type;
 use arrow_array::{Array, ArrayRef, RecordBatch, RecordBatchOptions, UInt32Array};
 use arrow_buffer::Buffer;
 use arrow_ipc::reader::StreamDecoder;
@@ -153,21 +153,7 @@ impl Batch {
     /// # Errors
     /// Fails if the column's type cannot be converted to a `Value`.
     pub fn column(&self, n: usize) -> Result<Column<'_>, Message> {
-        let array = self.arrow.column(n);
-        Ok(match array.data_type() {
-            _ if array.null_count() > 0 => Column::Values(self.cells(n)?),
-            DataType::Int32 => {
-                let ints = array.as_primitive::<Int32Type>().values();
-                Column::Ints(ints.iter().copied().map(i64::from).collect())
-            }
-            DataType::Int64 => Column::Ints(array.as_primitive::<Int64Type>().values()[..].into()),
-            DataType::Float64 => Column::Floats(array.as_primitive::<Float64Type>().values()),
-            DataType::Utf8 => {
-                let texts = array.as_string::<i32>();
-                Column::Texts(texts.value_data(), texts.value_offsets())
-            }
-            _ => Column::Values(self.cells(n)?),
-        })
+        values::column(self.arrow.schema_ref().field(n), self.arrow.column(n))
     }
 
     /// The unscaled integers of decimal column `n`, and its scale. `None` unless all of them fit into 64 bits.
@@ -307,8 +293,9 @@ impl Batch {
         Columns::of_batch(entries, !self.is_empty()).with_metadata(self.metadata())
     }
 
+    /// # Errors
     /// Fails if [`Batch::read_arrow`] could not read it back, because a column has too many levels.
-    pub(crate) fn check_depth(&self) -> Result<(), String> {
+    pub fn check_depth(&self) -> Result<(), String> {
         depth::check(self.fields())
     }
 

@@ -12,8 +12,9 @@ use arrow_select::interleave::interleave;
 
 use super::Batch;
 use super::batch::{assembled, guarded};
-use super::dictionary::rows_of;
+use super::dictionary::{categories, rows_of};
 use super::packed::{columns_of, restored};
+use crate::mem::digest::Digest;
 
 /// The bytes that count for the offset of a cell of variable size.
 const OFFSET_BYTES: usize = 4;
@@ -22,10 +23,38 @@ const MIN_RANGE_ROWS: usize = 32;
 
 /// A batch that is prepared for [`Source::gather`].
 pub(crate) struct Source {
-    template: Batch,
-    kind: Vec<u8>,
+    kind: Arc<Kind>,
     columns: Vec<Cells>,
     len: usize,
+}
+
+/// The schema and the ordered categories of a source.
+struct Kind {
+    template: Batch,
+    /// The digest and the length of the template in Arrow's IPC format.
+    digest: Digest,
+    bytes: usize,
+}
+
+impl Kind {
+    fn of(batch: &Batch) -> Result<Self, String> {
+        let template = batch.template()?;
+        let mut stream = Vec::new();
+        template.write_arrow(&mut stream)?;
+        Ok(Self { template, digest: Digest::of(&stream), bytes: stream.len() })
+    }
+
+    fn includes(&self, batch: &Batch) -> bool {
+        let has_same_categories = |((field, known), array): ((&FieldRef, &ArrayRef), &ArrayRef)| {
+            let is_ordered = field.dict_is_ordered() == Some(true);
+            !is_ordered || categories(field, known) == categories(field, array)
+        };
+        let orders = |batch: &Batch| Vec::from_iter(batch.fields().iter().map(|field| field.dict_is_ordered()));
+
+        self.template.arrow.schema_ref() == batch.arrow.schema_ref()
+            && orders(&self.template) == orders(batch)
+            && self.template.fields_and_arrays().zip(batch.arrow.columns()).all(has_same_categories)
+    }
 }
 
 enum Cells {
@@ -51,16 +80,25 @@ impl Cells {
 }
 
 impl Source {
-    /// Fails unless the batch [can be packed](Batch::can_be_packed), or if it has too many ordered categories.
-    pub(crate) fn new(batch: &Batch) -> Result<Self, String> {
-        batch.check_categories()?;
+    /// Fails unless the batch [can be packed](Batch::can_be_packed). It is quicker if `example` is of the same kind.
+    pub(crate) fn new(batch: &Batch, example: Option<&Self>) -> Result<Self, String> {
+        let kind = match example {
+            Some(example) if example.kind.includes(batch) => example.kind.clone(),
+            _ => Kind::of(batch)?.into(),
+        };
         let columns = guarded(|| batch.arrow.columns().iter().map(Cells::of).collect())?;
-        Ok(Self { template: batch.template()?, kind: batch.description()?, columns, len: batch.len() })
+        Ok(Self { kind, columns, len: batch.len() })
     }
 
-    /// Equal for two sources if they have the same columns and ordered categories.
-    pub(crate) fn kind(&self) -> &[u8] {
-        &self.kind
+    /// Equal for two sources if they have the same columns, metadata and ordered categories.
+    #[inline]
+    pub(crate) fn kind(&self) -> Digest {
+        self.kind.digest
+    }
+
+    /// The bytes that its schema takes in a stored batch.
+    pub(crate) fn schema_bytes(&self) -> usize {
+        self.kind.bytes
     }
 
     /// The bytes of each row. They do not depend on the other rows of the batch.
@@ -108,7 +146,7 @@ impl Source {
         };
 
         let columns = guarded(|| first.columns.iter().enumerate().map(column).collect())?;
-        Ok(Self { template: first.template.clone(), kind: first.kind.clone(), columns, len: rows.len() })
+        Ok(Self { kind: first.kind.clone(), columns, len: rows.len() })
     }
 
     /// Its rows as a batch. An unordered dictionary gets only the values in use.
@@ -125,10 +163,22 @@ impl Source {
         };
 
         guarded(|| {
-            let columns = self.template.fields_and_arrays().zip(&self.columns);
+            let template = &self.kind.template;
+            let columns = template.fields_and_arrays().zip(&self.columns);
             let (fields, arrays): (Vec<_>, Vec<_>) = columns.map(column).collect::<Result<_, _>>()?;
-            assembled(Schema::new(fields).into(), arrays, self.len).map(Batch::new)
+            let schema = Schema::new_with_metadata(fields, template.arrow.schema_ref().metadata.clone());
+            assembled(schema.into(), arrays, self.len).map(Batch::new)
         })
+    }
+}
+
+impl Batch {
+    /// The bytes of each row.
+    ///
+    /// # Errors
+    /// Fails unless it [can be packed](Batch::can_be_packed).
+    pub fn row_sizes(&self) -> Result<Vec<usize>, String> {
+        Ok(Source::new(self, None)?.row_sizes())
     }
 }
 

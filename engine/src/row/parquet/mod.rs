@@ -8,11 +8,13 @@
 //! adds columns to a table. `geo` knows the metadata of GeoParquet, and `outline` finds the columns of rows. `typed`
 //! builds columns whose types are given. `annotations` keeps the logical types that Arrow lacks, `extensions` gives
 //! tensors their shape, and `class_labels` keeps the class names of Hugging Face with their column. `lists` unites the
-//! kinds of lists, and `depth` bounds their nesting.
+//! kinds of lists, and `depth` bounds their nesting. `nested` and `cast` are kernels of [`crate::operators`], and
+//! `planned` knows the types of a plan.
 
 mod annotations;
 mod batch;
 mod build;
+mod cast;
 mod class_labels;
 mod depth;
 mod dictionary;
@@ -26,9 +28,11 @@ mod layout;
 mod leaves;
 mod lists;
 mod metadata;
+mod nested;
 mod outline;
 mod packed;
 mod partition;
+mod planned;
 mod read;
 mod typed;
 mod values;

@@ -189,7 +189,7 @@ impl Batch {
     ///
     /// # Errors
     /// Fails unless it [can be packed](Batch::can_be_packed).
-    pub fn pack_cells(&self, take: &mut dyn FnMut(&[u8])) -> Result<(), String> {
+    fn pack_cells(&self, take: &mut dyn FnMut(&[u8])) -> Result<(), String> {
         let rows = guarded(|| rows_of(self.arrow.columns()))?;
         for row in &rows {
             take(row.data());
@@ -202,7 +202,7 @@ impl Batch {
     ///
     /// # Errors
     /// Fails if a row is damaged.
-    pub fn unpack(&self, cells: &[u8], ends: &[usize]) -> Result<Self, String> {
+    fn unpack(&self, cells: &[u8], ends: &[usize]) -> Result<Self, String> {
         let starts = std::iter::once(&0).chain(ends);
         let rows = starts.zip(ends).map(|(start, end)| &cells[*start..*end]);
         let schema = self.arrow.schema_ref();
@@ -248,7 +248,7 @@ impl Batch {
     }
 
     /// Fails if a description cannot hold the ordered categories of a column.
-    pub(super) fn check_categories(&self) -> Result<(), String> {
+    fn check_categories(&self) -> Result<(), String> {
         for (field, array) in self.fields_and_arrays() {
             if packed_categories(field, array).is_some_and(|categories| !fit_description(&categories)) {
                 return Err(format!(

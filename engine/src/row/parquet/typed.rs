@@ -12,26 +12,22 @@ use super::batch::{assembled, guarded, is_same};
 use super::dictionary::encoded;
 use super::extensions::storage_cells;
 use super::packed::parse_description;
-use super::{Batch, NULLABLE, build, values};
-use crate::row::{Cells, SECOND, Value};
+use super::planned::derived_field;
+use super::{Batch, build, values};
+use crate::row::{Cells, Derived, SECOND, Value};
 
 impl Batch {
     /// Encodes the types of columns that hold cells of this batch, for [`Batch::agreed_types`]. Each entry is a new
-    /// name, the name of a column, and whether the new column holds lists. Dictionaries become plain.
-    pub(crate) fn describe_types(&self, columns: &[(&str, &str, bool)]) -> Result<Vec<u8>, String> {
+    /// name, the name of a column, and how the new one is derived from it.
+    pub(crate) fn describe_types(&self, columns: &[(&str, &str, Derived)]) -> Result<Vec<u8>, String> {
         let mut fields = Vec::new();
-        for (new_name, name, is_list) in columns {
-            let Some((_, field)) = self.fields().find(name) else { continue };
-            let mut field = Field::clone(field).with_nullable(true);
-            match field.data_type().clone() {
-                DataType::Null => continue,
-                DataType::Dictionary(_, values) => field = field.with_data_type(*values).with_dict_is_ordered(false),
-                _ => {}
+        for (new_name, name, derived) in columns {
+            if let Some((_, source)) = self.fields().find(name)
+                && *source.data_type() != DataType::Null
+                && let Some(field) = derived_field(source, *derived)
+            {
+                fields.push(field.with_name(*new_name));
             }
-            if *is_list {
-                field = Field::new_list("", field.with_name("element"), NULLABLE);
-            }
-            fields.push(field.with_name(*new_name));
         }
 
         let schema = Schema::new(fields);

@@ -12,7 +12,7 @@ use arrow_schema::{DataType, Field, FieldRef, TimeUnit};
 use super::annotations;
 use super::extensions::{self, Tensor};
 use crate::error::{Advice, Message};
-use crate::row::{DAY, MAX_DEPTH, SECOND, Text, Value, Zone};
+use crate::row::{Column, DAY, MAX_DEPTH, SECOND, Text, Value, Zone};
 
 /// The nesting depths of a whole row, and of its cells.
 pub(super) const ROW_DEPTH: usize = 0;
@@ -22,6 +22,24 @@ const MILLIS_PER_DAY: i64 = 86_400_000;
 /// A field's name, as the name of a field of a [`Value::Struct`].
 pub(super) fn owned_name(field: &Field) -> Text<'static> {
     field.name().clone().into_bytes().into()
+}
+
+/// Like [`cells`], but the most common columns stay in their arrays.
+pub(super) fn column<'a>(field: &Field, array: &'a dyn Array) -> Result<Column<'a>, Message> {
+    Ok(match array.data_type() {
+        _ if array.null_count() > 0 => Column::Values(cells(field, array)?),
+        DataType::Int32 => {
+            let ints = array.as_primitive::<Int32Type>().values();
+            Column::Ints(ints.iter().copied().map(i64::from).collect())
+        }
+        DataType::Int64 => Column::Ints(array.as_primitive::<Int64Type>().values()[..].into()),
+        DataType::Float64 => Column::Floats(array.as_primitive::<Float64Type>().values()),
+        DataType::Utf8 => {
+            let texts = array.as_string::<i32>();
+            Column::Texts(texts.value_data(), texts.value_offsets())
+        }
+        _ => Column::Values(cells(field, array)?),
+    })
 }
 
 /// All cells of a column.

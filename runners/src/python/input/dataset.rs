@@ -68,7 +68,7 @@ impl DatasetRows {
     }
 
     #[inline]
-    fn add(&mut self, record: &[u8], router: &mut Router, out: &mut Vec<u8>) -> Result<(), Message> {
+    pub(super) fn add(&mut self, record: &[u8], router: &mut Router, out: &mut Vec<u8>) -> Result<(), Message> {
         if let Some(results) = &mut self.results {
             results.push(record)?;
             return if results.is_full() { self.flush_results(router, out) } else { Ok(()) };
@@ -89,7 +89,7 @@ impl DatasetRows {
         router.batch(batch, out)
     }
 
-    fn add_block(&mut self, block: &Block, router: &mut Router, out: &mut Vec<u8>) -> Result<(), Message> {
+    pub(super) fn add_block(&mut self, block: &Block, router: &mut Router, out: &mut Vec<u8>) -> Result<(), Message> {
         let sends_batches = self.probe.is_none() && matches!(router.takes, Takes::Rows | Takes::Tables);
         if sends_batches
             && let Some(batch) = block.whole_batch()

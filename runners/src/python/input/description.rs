@@ -75,7 +75,7 @@ impl<'d> Description<'d> {
             plan: settings.plan,
             name: attempt.split.map_or("", |split| split.name),
             size: attempt.split.map_or(0, |split| split.len),
-            parsed: parsed_format_name(attempt.format),
+            parsed: if settings.reads_pairs { "" } else { parsed_format_name(attempt.format) },
             is_raw: settings.read.is_some_and(|read| read.is_raw),
             reads_file: attempt.stage == Stage::Map && !settings.reads_pairs,
             rows: settings.rows,

@@ -2,11 +2,15 @@
 //! `groups` builds the frames for a reducer.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use gristmill_engine::app::Format;
 use gristmill_engine::error::Message;
+use gristmill_engine::order::{SortedPart, Step, Ties};
+use gristmill_engine::row::Batch;
 use gristmill_engine::runner::packed::MAX_INPUT_RECORD;
-use gristmill_engine::runner::{Attempt, BATCHES, BadRecord, Stage};
+use gristmill_engine::runner::{Attempt, BATCHES, BadRecord, Session as _, Stage};
+use gristmill_engine::scratch::Scratch;
 use gristmill_engine::totals::Results;
 use serde_json::json;
 
@@ -62,6 +66,8 @@ enum Kind {
     Dataset(Box<DatasetRows>),
     Groups(Groups),
     Join(Box<Joiner>),
+    /// A part of a sort, and the reader of its result.
+    Sort(Box<SortedPart>, Box<DatasetRows>),
 }
 
 impl Feeder {
@@ -107,12 +113,35 @@ impl Feeder {
         self.kind = Kind::Dataset(Box::new(DatasetRows::of_totals(results)));
     }
 
+    /// Makes the feeder of a reducer sort its blocks.
+    pub(crate) fn read_sorted(&mut self, ties: Ties) {
+        self.kind = Kind::Sort(SortedPart::new(ties).into(), Box::default());
+    }
+
+    /// Bounds the bytes with which it sorts or combines rows.
+    pub(crate) fn set_memory(&mut self, bytes: u64) {
+        self.router.outlet.set_memory(usize::try_from(bytes).unwrap_or(usize::MAX));
+        match &mut self.kind {
+            Kind::Sort(part, _) => part.set_memory(bytes),
+            Kind::Join(joiner) => joiner.set_memory(bytes),
+            _ => {}
+        }
+    }
+
+    pub(crate) fn set_scratch(&mut self, scratch: &Arc<dyn Scratch>) {
+        match &mut self.kind {
+            Kind::Sort(part, _) => part.set_scratch(scratch),
+            Kind::Join(joiner) => joiner.set_scratch(scratch),
+            _ => {}
+        }
+    }
+
     /// Whether the frames so far hold records, or will as soon as there are any.
     pub(crate) fn needs_interpreter(&self) -> bool {
         match &self.kind {
-            Kind::Json(_) | Kind::Csv(_) | Kind::Frames => !self.router.is_direct(),
-            Kind::Dataset(rows) => rows.probe.is_some() || !self.router.is_direct(),
-            Kind::Lines | Kind::Records(_) | Kind::Groups(_) | Kind::Join(_) => true,
+            Kind::Json(_) | Kind::Csv(_) | Kind::Frames | Kind::Join(_) | Kind::Sort(..) => !self.router.is_bypassing(),
+            Kind::Dataset(rows) => rows.probe.is_some() || !self.router.is_bypassing(),
+            Kind::Lines | Kind::Records(_) | Kind::Groups(_) => true,
         }
     }
 
@@ -133,6 +162,10 @@ impl Feeder {
     /// Ends the current file and announces the next one. The interpreter rejects a file whose format differs from the
     /// first file's.
     pub(crate) fn next_input(&mut self, name: &str, format: Format, out: &mut Vec<u8>) -> Result<(), Message> {
+        if matches!(self.kind, Kind::Join(_)) {
+            // The rows of a join belong to no file.
+            return Ok(());
+        }
         if matches!(self.kind, Kind::Frames) != (format == BATCHES) {
             self.router.end_bypass();
         }
@@ -173,6 +206,14 @@ impl Feeder {
         }
     }
 
+    /// Takes a batch of a Parquet file without the interpreter. Returns false if it must be encoded and pushed instead.
+    pub(crate) fn take_batch(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<bool, Message> {
+        match &mut self.kind {
+            Kind::Join(joiner) => joiner.take_batch(batch, &mut self.router, out),
+            _ => self.router.take_batch(batch, out),
+        }
+    }
+
     /// Adds input, and returns how many bytes were consumed. Records that need no interpreter are appended to `out`.
     ///
     /// # Errors
@@ -185,6 +226,10 @@ impl Feeder {
             }
             Kind::Dataset(rows) => return rows.push(bytes, &mut self.router, out),
             Kind::Join(joiner) => return joiner.push(bytes, &mut self.router, out),
+            Kind::Sort(part, rows) => {
+                part.push(bytes, |batch| rows.add(batch, &mut self.router, out))?;
+                return Ok(bytes.len());
+            }
             Kind::Frames => {
                 self.router.frames.extend_from_slice(bytes);
                 return Ok(bytes.len());
@@ -227,7 +272,7 @@ impl Feeder {
                 let len = 4 + u32::from_le_bytes(*rest.first_chunk()?) as usize;
                 if len <= rest.len() { Some(len) } else { None }
             }
-            Kind::Dataset(_) | Kind::Groups(_) | Kind::Join(_) | Kind::Frames => None,
+            Kind::Dataset(_) | Kind::Groups(_) | Kind::Join(_) | Kind::Sort(..) | Kind::Frames => None,
         }
     }
 
@@ -248,8 +293,8 @@ impl Feeder {
         Ok(())
     }
 
-    /// Emits frames for the remaining input, then the `End` frame. Returns false if a join has more results, in which
-    /// case the caller must call this again.
+    /// Emits frames for the remaining input, then the `End` frame. Returns false if a join or a sort has more results,
+    /// in which case the caller must call this again.
     ///
     /// # Errors
     /// Fails if a dataset ends within a record.
@@ -261,12 +306,18 @@ impl Feeder {
                     return Ok(false);
                 }
             }
+            Kind::Sort(part, rows) => match part.step()? {
+                Step::Sorting => return Ok(false),
+                Step::Rows(block) => return rows.add_block(&block, &mut self.router, out).map(|()| false),
+                Step::Done => rows.finish(&mut self.router, out)?,
+            },
             Kind::Groups(groups) => groups.finish(&mut self.router.frames),
             Kind::Dataset(rows) => rows.finish(&mut self.router, out)?,
             Kind::Lines | Kind::Json(_) | Kind::Records(_) => self.emit(0, self.batch.len(), out)?,
             Kind::Csv(_) | Kind::Frames => {}
         }
 
+        self.router.end_operators();
         self.end();
         Ok(true)
     }
@@ -313,7 +364,7 @@ impl Feeder {
     pub(crate) fn note(&self) -> Option<String> {
         match &self.kind {
             Kind::Groups(_) => None,
-            Kind::Join(_) | Kind::Dataset(_) => self.router.note.map(Into::into),
+            Kind::Join(_) | Kind::Dataset(_) | Kind::Sort(..) => self.router.note.map(Into::into),
             Kind::Lines | Kind::Json(_) | Kind::Csv(_) | Kind::Records(_) | Kind::Frames => None,
         }
     }

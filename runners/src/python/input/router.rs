@@ -1,10 +1,11 @@
 //! Routes the rows and batches of a task's input: to its interpreter, in the form that its first function takes, or
-//! straight to the [`Outlet`] if the task has no function.
+//! straight to the [`Outlet`] if the task has no function. Batches pass through the engine's operators on that way.
 //!
-//! Records that the outlet rejects go through the interpreter, which converts them or reports the error. To preserve
+//! Records that these or the outlet decline go through the interpreter, which converts them or reports the error. To preserve
 //! the order, all later records of the task then go through the interpreter too.
 
 use gristmill_engine::error::Message;
+use gristmill_engine::operators::{Chain, Operator, Stop};
 use gristmill_engine::row::{Batch, Value};
 
 use super::rows::{frame, of_batch};
@@ -21,6 +22,8 @@ pub(crate) struct Router {
     pub(crate) keeps_tables: bool,
     /// See [`Route::reads`](crate::python::plan::Route::reads).
     pub(crate) reads: Option<Vec<String>>,
+    /// See [`Route::operators`](crate::python::plan::Route::operators).
+    pub(crate) operators: Option<Chain>,
     pub(crate) held: Held,
     pub(crate) outlet: Outlet,
     /// The frames for the interpreter, and whether any frame so far has carried records.
@@ -36,6 +39,7 @@ impl Router {
             takes,
             keeps_tables: false,
             reads: None,
+            operators: None,
             held: Held::default(),
             outlet,
             frames: Vec::new(),
@@ -53,12 +57,30 @@ impl Router {
 
     /// Sends all later records through the interpreter.
     pub(crate) fn end_bypass(&mut self) {
+        if !self.has_fed
+            && let Some(operators) = &self.operators
+        {
+            let counts: Vec<_> = operators.row_counts().into_iter().flat_map(u64::to_le_bytes).collect();
+            append(Down::Bypassed, &[&counts], &mut self.frames);
+        }
         self.has_fed = true;
     }
 
-    /// Whether records may go straight to the outlet.
+    /// Leaves the end of the task to the interpreter if the operators cannot end it.
+    pub(crate) fn end_operators(&mut self) {
+        if self.operators.as_ref().is_some_and(|operators| !operators.is_complete()) {
+            self.end_bypass();
+        }
+    }
+
+    /// Whether all kinds of records may go straight to the outlet.
     pub(crate) fn is_direct(&self) -> bool {
         self.takes == Takes::Nothing && !self.has_fed
+    }
+
+    /// Whether no record has needed the interpreter so far.
+    pub(crate) fn is_bypassing(&self) -> bool {
+        !self.has_fed && (self.takes == Takes::Nothing || self.operators.is_some())
     }
 
     /// The outlet's census, if records go straight to it.
@@ -118,16 +140,37 @@ impl Router {
 
     /// Passes a batch straight to the outlet if possible, and returns whether it did. Holds the batch if the task takes views.
     pub(crate) fn take_batch(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<bool, Message> {
-        if self.takes == Takes::Views {
-            self.held.push(batch);
-        }
-        let is_taken = self.is_direct() && self.outlet.accepts(batch);
-        if is_taken {
-            self.outlet.batch(batch, out)?;
-        } else {
-            self.has_fed = true;
+        let is_taken = self.is_bypassing() && self.bypass(batch, out)?;
+        if !is_taken {
+            self.end_bypass();
+            if self.takes == Takes::Views {
+                self.held.push(batch);
+            }
         }
         Ok(is_taken)
+    }
+
+    /// Returns false if the batch is declined.
+    fn bypass(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<bool, Message> {
+        let mut has_written = false;
+        let mut write = |result: &Batch| {
+            if !self.outlet.accepts(result) {
+                return Err(Stop::Declined);
+            }
+            has_written = true;
+            self.outlet.batch(result, out).map_err(Stop::Failed)
+        };
+
+        let written = match &mut self.operators {
+            Some(operators) => operators.apply(batch, &mut write),
+            None => write(batch),
+        };
+        match written {
+            Ok(()) => Ok(true),
+            Err(Stop::Failed(reason)) => Err(reason),
+            Err(Stop::Declined) if has_written => Err("an exploded batch exceeds the limits of its types".into()),
+            Err(Stop::Declined) => Ok(false),
+        }
     }
 
     /// Routes a batch of a dataset.
@@ -169,4 +212,23 @@ impl Router {
         views::describe(&batch, None, *as_arrow == 1, &mut answer)?;
         Ok(answer)
     }
+}
+
+/// Returns the answer to an [`Up::Operate`](crate::python::frame::Up::Operate).
+pub(crate) fn operate(payload: &[u8]) -> Result<Vec<u8>, Message> {
+    const INVALID: &str = "its request for an operator is invalid";
+
+    let (start, rest) = payload.split_first_chunk().ok_or(INVALID)?;
+    let (len, rest) = rest.split_first_chunk().ok_or(INVALID)?;
+    let (json, stream) = rest.split_at_checked(u32::from_le_bytes(*len) as usize).ok_or(INVALID)?;
+    let operator: Operator = serde_json::from_slice(json).map_err(|_| INVALID)?;
+
+    let mut answer = Vec::new();
+    if let Ok(batch) = Batch::read_arrow(stream)
+        && let Some(piece) = operator.piece(&batch, u64::from_le_bytes(*start))
+    {
+        piece.batch.write_arrow(&mut answer)?;
+        answer.push(piece.is_last.into());
+    }
+    Ok(answer)
 }

@@ -70,11 +70,12 @@ pub(crate) struct Interpreters {
     pub(crate) pool: Pool,
     pub(crate) kept: Kept,
     pub(crate) loaded: OnceLock<Loaded>,
-    /// Serializes calls of `load`. Several helpers may call it at once, and only the files of one load are kept.
-    loading: Mutex<()>,
+    /// Whether an interpreter has loaded the file. Its lock serializes calls of `load`, because several helpers may call
+    /// it at once, and only the files of one load are kept.
+    has_started: Mutex<bool>,
 }
 
-/// A file that an interpreter has loaded.
+/// A file that is in place for interpreters.
 pub(crate) struct Loaded {
     pub(crate) place: Place,
     launcher: Launcher,
@@ -210,36 +211,37 @@ impl File {
         }
     }
 
-    /// Loads the file once, before the first task, so that a load error fails the job at once instead of being retried
-    /// by each task.
-    pub(crate) fn load(&self, folder: &Path, context: &Context<'_>) -> Result<&Defined, Error> {
-        let Interpreters { pool, loaded: once, loading, .. } = &*self.interpreters;
-        let _turn = lock(loading);
+    /// Puts the job's files in place, once. If `needs_interpreter`, also has a first interpreter load them, so that a
+    /// load error fails the job at once instead of being retried by each task.
+    pub(crate) fn load(
+        &self,
+        folder: &Path,
+        needs_interpreter: bool,
+        context: &Context<'_>,
+    ) -> Result<&Defined, Error> {
+        let Interpreters { loaded: once, has_started, pool, .. } = &*self.interpreters;
+        let mut has_started = lock(has_started);
         let loaded = match once.get() {
             Some(loaded) => loaded,
             None => {
                 let (place, launcher) = self.installation.prepare(&self.flags.sandbox, folder, context)?;
                 let mut loaded = Loaded { place, launcher, defined: Defined::default() };
-                let first = self.interpreter(&loaded).and_then(|mut interpreter| {
-                    loaded.defined = interpreter.loaded(context.observer, context.stop)?;
-                    Ok(interpreter)
-                });
-                let first = first.map_err(|error| installation::unloaded(&self.installation.name, error, context))?;
-                pool.put(first);
-                if let Some(log) = &self.notes.opened {
-                    log.replace(&std::mem::take(&mut loaded.defined.opened))?;
-                }
-
-                if let Some(trial) = &self.trial {
-                    let mut functions = std::mem::take(&mut loaded.defined.functions);
-                    if self.flags.map_only {
-                        functions.retain(|function| function.id.kind == Kind::Map);
-                    }
-                    trial.define(functions);
+                if needs_interpreter {
+                    loaded.defined = self.start_first(&loaded, context)?;
+                    *has_started = true;
                 }
                 once.get_or_init(|| loaded)
             }
         };
+
+        if needs_interpreter && !*has_started {
+            // A task of an earlier pass may have started one. An attached process cannot serve a second.
+            match pool.take() {
+                Some(idle) => pool.keep(idle),
+                None => drop(self.start_first(loaded, context)?),
+            }
+            *has_started = true;
+        }
 
         if !self.installation.job_files.is_empty() && self.plan_copy.get().is_none() {
             let folder = loaded.place.files.add(&self.installation.job_files, context.stop)?;
@@ -247,6 +249,29 @@ impl File {
             self.plan_copy.get_or_init(|| (folder, path));
         }
         Ok(self.planned.as_ref().unwrap_or(&loaded.defined))
+    }
+
+    /// Starts an interpreter, and returns what it has found in the file.
+    fn start_first(&self, loaded: &Loaded, context: &Context<'_>) -> Result<Defined, Error> {
+        let started = self.interpreter(loaded).and_then(|mut interpreter| {
+            let defined = interpreter.loaded(context.observer, context.stop)?;
+            Ok((interpreter, defined))
+        });
+        let unloaded = |error| installation::unloaded(&self.installation.name, error, context);
+        let (interpreter, mut defined) = started.map_err(unloaded)?;
+        self.interpreters.pool.put(interpreter);
+
+        if let Some(log) = &self.notes.opened {
+            log.replace(&std::mem::take(&mut defined.opened))?;
+        }
+        if let Some(trial) = &self.trial {
+            let mut functions = std::mem::take(&mut defined.functions);
+            if self.flags.map_only {
+                functions.retain(|function| function.id.kind == Kind::Map);
+            }
+            trial.define(functions);
+        }
+        Ok(defined)
     }
 }
 

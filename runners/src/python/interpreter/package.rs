@@ -84,11 +84,11 @@ const EMBEDDED: Programs = package!(
     "_plan/": "__init__" "actions" "captions" "captures" "category_filters" "cells" "claims" "class_arguments" "explain"
         "graph" "homes" "identities" "inference" "inspection" "jobs" "joining" "late_values" "limited" "lowering"
         "matching" "narrow_groups" "needs" "nodes" "orders" "origins" "physical" "planner" "probing" "reshaped"
-        "reshaping" "saving" "schema" "script_classes" "sent_values" "shipping" "stateful" "totals" "unsendable";
+        "reshaping" "routes" "saving" "schema" "script_classes" "sent_values" "shipping" "stateful" "totals" "unsendable";
     "_script/": "__init__" "assignments" "bytecode" "context" "digests" "effects" "expressions" "failures" "generators"
         "holdings" "known_libraries" "literals" "logs" "masking" "memory" "module_values" "modules" "off_path" "process"
         "reach" "references" "scopes" "settings" "subscripts" "user_warnings" "values" "variables";
-    "_task/": "__init__" "figures" "frames" "intake" "output" "pairs" "position" "profile" "raised" "shuffle"
+    "_task/": "__init__" "engine" "figures" "frames" "intake" "output" "pairs" "position" "profile" "raised" "shuffle"
         "source_lines" "streams" "task" "tracebacks" "views" "writer";
     "_worker/": "__init__" "actor" "again" "classes" "input" "main" "names" "plan" "raised" "serve";
 );

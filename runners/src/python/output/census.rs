@@ -182,7 +182,9 @@ impl Census {
             batch.write_arrow(&mut stream)?;
             let names = batch.names();
             let fields = names.iter().zip(counts).map(|(name, count)| field(name.as_bytes(), count));
-            templates.push(Value::Tuple(vec![Value::Bytes(stream.into()), Value::List(fields.collect())]));
+            let fields = Value::List(fields.collect());
+            let type_names = batch.plain_type_names().into_iter().map(|name| Value::Text(name.as_bytes().into()));
+            templates.push(Value::Tuple(vec![Value::Bytes(stream.into()), fields, Value::List(type_names.collect())]));
         }
 
         let untyped = self.untyped.iter().map(|(name, count)| field(name, count));

@@ -6,7 +6,7 @@ use gristmill_engine::convert::Encoder;
 use gristmill_engine::error::{Advice, Message};
 use gristmill_engine::format::records;
 use gristmill_engine::order::{Items, KeyedWriter, Ties};
-use gristmill_engine::row::{Batch, Value};
+use gristmill_engine::row::{Batch, Column, Value};
 use gristmill_engine::runner::{Counters, FileEnd};
 use gristmill_engine::stats::counters::COUNTED_RECORDS;
 use gristmill_engine::steps::Join;
@@ -29,6 +29,7 @@ const ROW_BYTES: usize = 48;
 /// The kinds of [`End::Stream`] frames.
 const ARROW_FRAME: u8 = b'Z';
 const PAIRS_FRAME: u8 = b'W';
+const NO_SORT: &str = "no sort reads its keys";
 /// The increment of SplitMix64.
 const GOLDEN_GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
 
@@ -42,6 +43,8 @@ pub(crate) struct Outlet {
     number: u64,
     /// Whether the task's counters keep [`COUNTED_RECORDS`], which the outlet or an interpreter sets.
     pub(crate) reports_count: bool,
+    /// For [`End::Count`]: set if the count is written after this number of the task.
+    pub(crate) counted_task: Option<u32>,
     /// Set for [`End::Columns`]. It then takes all records.
     pub(crate) census: Option<Census>,
     /// Set for [`End::Totals`].
@@ -87,14 +90,13 @@ impl Outlet {
         Self { end, encoder, number, census, inference, totals, needed_columns, ..Self::default() }
     }
 
-    /// If a sort reads the task's output, `descends` is its direction. The outlet then encodes keys for that sort, and
-    /// drops the records that are not `needed`.
-    pub(crate) fn for_sort(self, descends: Option<Descends>, needed: Option<Needed>) -> Self {
-        let Some(descends) = descends else { return self };
+    /// If a sort reads the task's output, `descends` is its direction, and the outlet encodes keys for that sort. It
+    /// drops records that are not `needed`.
+    pub(crate) fn for_reader(self, descends: Option<Descends>, needed: Option<Needed>) -> Self {
         let ties = if matches!(needed, Some(Needed::Firsts)) { Ties::First } else { Ties::Keep };
-        let sort_keys = SortKeys::new(descends, ties);
-        let pruner = needed.map(|needed| Pruner::new(needed, sort_keys.clone()));
-        Self { sort_keys: Some(sort_keys), pruner, ..self }
+        let sort_keys = descends.map(|descends| SortKeys::new(descends, ties));
+        let pruner = needed.and_then(|needed| Pruner::new(needed, sort_keys.clone()));
+        Self { sort_keys, pruner, ..self }
     }
 
     pub(crate) fn with_doubts(self, doubts: Doubts) -> Self {
@@ -174,6 +176,7 @@ impl Outlet {
             }
             (_, End::Stream) => write_arrow_frame(batch, out),
             (_, End::Side(_)) => {
+                let batch = &self.prune(batch)?;
                 self.number += (ROW_BYTES * batch.len() + batch.decoded_size()) as u64;
                 Ok(batch.store(&mut self.record, out)?)
             }
@@ -210,23 +213,40 @@ impl Outlet {
         }
     }
 
-    /// Writes a batch for a sort, with the keys that [`Outlet::begin_pair`] gives.
-    fn write_by_columns(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), Message> {
+    /// The rows that may be needed, as far as their key columns tell.
+    fn prune(&mut self, batch: &Batch) -> Result<Batch, Message> {
+        let Some(pruner) = &mut self.pruner else { return Ok(batch.clone()) };
+        if batch.is_empty() {
+            return Ok(batch.clone());
+        }
+
         let keys = batch.select(&self.needed_columns).ok_or(INVALID)?;
-        let columns = (0..self.needed_columns.len()).map(|n| keys.column(n)).collect::<Result<Vec<_>, _>>()?;
-        let write_key = |outlet: &mut Self, row: usize| {
-            let cells = columns.iter().map(|column| column.cell(row));
-            outlet.begin_pair(cells);
-        };
-        let rows = match &mut self.pruner {
-            Some(pruner) if !batch.is_empty() => pruner.rows(&columns, batch.len())?,
-            _ => return self.write_keyed(batch, write_key, out),
-        };
-        if rows.is_empty() {
+        let rows = pruner.rows(&columns_of(&keys)?, batch.len())?;
+        Ok(batch.only(&rows)?)
+    }
+
+    /// Writes a batch for a sort, with the keys that [`Outlet::begin_pair`] would give.
+    fn write_by_columns(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), Message> {
+        let pruned = self.prune(batch)?;
+        if pruned.is_empty() && !batch.is_empty() {
             return self.keep_metadata(batch, out);
         }
-        let write_key = |outlet: &mut Self, position: usize| write_key(outlet, rows[position] as usize);
-        self.write_keyed(&batch.only(&rows)?, write_key, out)
+
+        let mut sort_keys = self.sort_keys.clone().ok_or(NO_SORT)?;
+        let mut keys = Items::with_capacity(pruned.len());
+        if let End::Shuffle(_) = self.end {
+            for _ in 0..pruned.len() {
+                self.begin_pair(std::iter::empty::<Value<'_>>());
+                keys.push_with(|sorted| sort_keys.encode(&self.record, sorted))?;
+            }
+        } else {
+            let key_columns = pruned.select(&self.needed_columns).ok_or(INVALID)?;
+            let columns = columns_of(&key_columns)?;
+            for row in 0..pruned.len() {
+                keys.push_with(|sorted| sort_keys.encode_cells(&columns, row, sorted))?;
+            }
+        }
+        self.write_keyed(&pruned, keys, out)
     }
 
     /// Writes the rows of a view: as a batch, unless a column has mixed types.
@@ -234,9 +254,13 @@ impl Outlet {
         if let Some(batch) = view.batch()
             && self.accepts(&batch)
         {
-            let Some(keys) = &view.keys else { return self.batch(&batch, out) };
-            let write_key = |outlet: &mut Self, row: usize| keys[row].clone_into(&mut outlet.record);
-            return self.write_keyed(&batch, write_key, out);
+            let Some(marshalled) = &view.keys else { return self.batch(&batch, out) };
+            let mut keys = Items::with_capacity(marshalled.len());
+            for key in marshalled {
+                let sort_keys = self.sort_keys.as_mut().ok_or(NO_SORT)?;
+                keys.push_with(|sorted| sort_keys.encode(key, sorted))?;
+            }
+            return self.write_keyed(&batch, keys, out);
         }
 
         let rows = view.rows()?;
@@ -259,30 +283,25 @@ impl Outlet {
         self.pairs(&list, out)
     }
 
-    /// Writes a batch for a sort. The callback `key` must overwrite `self.record` with the key of the given row.
-    fn write_keyed(&mut self, batch: &Batch, key: impl Fn(&mut Self, usize), out: &mut Vec<u8>) -> Result<(), Message> {
+    /// Writes a batch for a sort. `keys` has the bytes by which each row sorts.
+    fn write_keyed(&mut self, batch: &Batch, keys: Items, out: &mut Vec<u8>) -> Result<(), Message> {
         self.keep_metadata(batch, out)?;
         if batch.is_empty() {
             return Ok(batch.without_metadata().template()?.store(&mut self.record, out)?);
         }
 
-        let mut sort_keys = self.sort_keys.clone().ok_or("no sort reads its keys")?;
-        let mut keys = Items::default();
-        let mut rows = Vec::with_capacity(batch.len());
-        for row in 0..batch.len() {
-            key(self, row);
-            if self.needs_key() {
-                keys.push_with(|sorted| sort_keys.encode(&self.record, sorted))?;
-                rows.push(row as u32);
-            }
+        let Some(rows) = self.pruner.as_mut().and_then(|pruner| pruner.rows_with_keys(&keys)) else {
+            return Ok(self.keyed.push(batch, keys, out)?);
+        };
+        if rows.is_empty() {
+            return Ok(());
         }
 
-        match rows.len() {
-            0 => {}
-            len if len == batch.len() => self.keyed.push(batch, keys, out)?,
-            _ => self.keyed.push(&batch.only(&rows)?, keys, out)?,
+        let mut kept_keys = Items::with_capacity(rows.len());
+        for row in &rows {
+            kept_keys.push(keys.get(*row as usize));
         }
-        Ok(())
+        Ok(self.keyed.push(&batch.only(&rows)?, kept_keys, out)?)
     }
 
     /// Appends a pair without a key for each row of a batch, or one pair for an empty batch.
@@ -479,7 +498,11 @@ impl Outlet {
 
         if self.end == End::Count {
             let mut count = Vec::new();
-            tags::write(&Value::Int(self.number.into()), mark::LIST, &mut count);
+            let mut result = Value::Int(self.number.into());
+            if let Some(task) = self.counted_task {
+                result = Value::Tuple(vec![Value::Int(task.into()), result]);
+            }
+            tags::write(&result, mark::LIST, &mut count);
             *counters.entry(COUNTED_RECORDS.into()).or_default() += self.number as i64;
             self.value(&count, out);
         }
@@ -507,6 +530,10 @@ impl Outlet {
         }
         Ok(())
     }
+}
+
+fn columns_of(batch: &Batch) -> Result<Vec<Column<'_>>, Message> {
+    (0..batch.names().len()).map(|n| batch.column(n)).collect()
 }
 
 /// A row with only the fields in `names`, in that order.

@@ -1,8 +1,9 @@
-//! Drops rows that the next sort would drop anyway, so that they are neither stored nor sorted.
+//! Drops rows that the next sort or semi join would drop anyway, so that they are neither stored nor sorted.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 
+use gristmill_engine::order::Items;
 use gristmill_engine::row::{Column, Value};
 use gristmill_engine::totals::{Keys, compare_scalars};
 
@@ -29,14 +30,15 @@ pub(super) struct Best {
 }
 
 impl Pruner {
-    pub(super) fn new(needed: Needed, sort_keys: SortKeys) -> Self {
-        match needed {
+    /// `sort_keys` are those of the sort that reads the rows, if there is one.
+    pub(super) fn new(needed: Needed, sort_keys: Option<SortKeys>) -> Option<Self> {
+        Some(match needed {
             Needed::Firsts => Self::Firsts(Keys::new(key::encode_cell)),
             Needed::Best(limit) => {
                 let keys = BinaryHeap::new();
-                Self::Best(Best { limit, sort_keys, keys, bytes: 0, sorted: Vec::new() })
+                Self::Best(Best { limit, sort_keys: sort_keys?, keys, bytes: 0, sorted: Vec::new() })
             }
-        }
+        })
     }
 
     /// The rows with these key columns that may be needed.
@@ -63,6 +65,13 @@ impl Pruner {
             Self::Firsts(_) => true,
             Self::Best(best) => best.keeps(key),
         }
+    }
+
+    /// The rows with these sort bytes that may be needed. `None` if all are.
+    pub(super) fn rows_with_keys(&mut self, keys: &Items) -> Option<Vec<u32>> {
+        let Self::Best(best) = self else { return None };
+        let kept = (0..).zip(keys.iter()).filter(|(_, sorted)| best.keeps_sorted(sorted));
+        Some(kept.map(|(row, _)| row).collect())
     }
 }
 
@@ -92,22 +101,25 @@ impl Best {
     fn keeps(&mut self, key: &[u8]) -> bool {
         // The order of instances is checked after the sort, which needs all of them. The sort also reports invalid keys.
         let is_instance = key::without_original(key).len() < key.len();
-        self.sorted.clear();
-        if is_instance || self.sort_keys.encode(key, &mut self.sorted).is_err() {
-            return true;
-        }
+        let mut sorted = std::mem::take(&mut self.sorted);
+        sorted.clear();
+        let is_kept = is_instance || self.sort_keys.encode(key, &mut sorted).is_err() || self.keeps_sorted(&sorted);
+        self.sorted = sorted;
+        is_kept
+    }
 
+    fn keeps_sorted(&mut self, sorted: &[u8]) -> bool {
         if self.keys.len() < self.limit {
             if self.bytes < MAX_BYTES {
-                self.bytes += self.sorted.len() + size_of::<Vec<u8>>();
-                self.keys.push(self.sorted.clone());
+                self.bytes += sorted.len() + size_of::<Vec<u8>>();
+                self.keys.push(sorted.into());
             }
             return true;
         }
 
         match self.keys.peek_mut() {
-            Some(mut worst) if self.sorted < *worst => {
-                worst.clone_from(&self.sorted);
+            Some(mut worst) if sorted < worst.as_slice() => {
+                sorted.clone_into(&mut worst);
                 true
             }
             _ => false,

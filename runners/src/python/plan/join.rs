@@ -3,17 +3,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use gristmill_engine::join::{How, LEFT, RIGHT};
 use gristmill_engine::row::Batch;
 use serde::Deserialize;
 
-pub(crate) const LEFT: usize = 0;
-pub(crate) const RIGHT: usize = 1;
-
 #[derive(Clone, Debug, Deserialize)]
 pub(crate) struct ByName {
-    /// For each side: its key columns, and whether its rows without a match are kept.
+    /// The key columns of each side.
     pub(crate) keys: [Vec<String>; 2],
-    pub(crate) keeps: [bool; 2],
+    /// Masters also inspect the plans of the previous release, which lack this.
+    #[serde(default)]
+    pub(crate) how: How,
     /// Appended to the name of a right column if the left side has a column of that name.
     suffix: String,
     /// The columns that only some left rows have, as far as the plan knows them.
@@ -54,10 +54,10 @@ impl ByName {
         has_left: bool,
         left_names: &BTreeSet<String>,
     ) -> Result<Batch, String> {
-        let left = if self.keeps[RIGHT] { left.nullable()? } else { left.clone() };
-        let right = if self.keeps[LEFT] { right.nullable()? } else { right.clone() };
+        let left = if self.how.keeps_unmatched(RIGHT) { left.nullable()? } else { left.clone() };
+        let right = if self.how.keeps_unmatched(LEFT) { right.nullable()? } else { right.clone() };
 
-        let is_right_join = self.keeps[RIGHT] && !self.keeps[LEFT];
+        let is_right_join = self.how == How::Right;
         let takes_keys_from_right = !has_left || is_right_join;
 
         let mut columns = Vec::new();

@@ -13,23 +13,23 @@ use std::path::PathBuf;
 
 use gristmill_engine::app::Format;
 use gristmill_engine::job::{AppJob, Job};
-use gristmill_engine::order::Block;
+use gristmill_engine::order::{self, Block};
 use gristmill_engine::row::Scan;
 use gristmill_engine::runner::{BATCHES, Division, Layout, RunnerJob, Stage};
 use gristmill_engine::steps::{Graph, Pass, Work, Writes};
 use gristmill_engine::totals::Results;
 use serde::Deserialize;
 
-pub(crate) use join::{ByName, LEFT, RIGHT};
+pub(crate) use join::ByName;
 use native::Native;
 pub(crate) use route::{Doubts, End, Needed, Read, Route, Takes};
-pub(crate) use sort::{Descends, SortKeys};
+pub(crate) use sort::{Descends, Sort, SortKeys};
 
 /// Maximum actors of a function on one machine, as in `_dataset/options.py`.
 const MAX_ACTORS: usize = 256;
 
 /// The version of the plans that this build runs, as in `_worker/plan.py`.
-const VERSION: u32 = 14;
+const VERSION: u32 = 15;
 
 /// The value of `--plan`.
 #[derive(Clone, Debug, Deserialize)]
@@ -184,7 +184,7 @@ impl Plan {
 
     /// The number of the job's input that a pass reads.
     fn input(&self, pass: &Pass) -> Option<usize> {
-        if !pass.reads.is_empty() {
+        if !pass.reads_input() {
             return None;
         }
 
@@ -217,8 +217,17 @@ impl Plan {
                 Some(Box::new(RunnerJob::concatenating(pass, Some(*parts))))
             }
             _ if step.concatenates() => Some(Box::new(RunnerJob::concatenating(pass, None))),
-            Some(Native::Sort(sort)) => Some(Box::new(sort.job())),
+            Some(Native::Sort(sort)) if self.sort(pass).is_none() => Some(Box::new(sort.job())),
             Some(Native::Totals(merging)) => Some(Box::new(AppJob(merging.app()))),
+            _ => None,
+        }
+    }
+
+    /// The sort that a pass performs, if its reducers pass their rows on to operators instead of storing them.
+    pub(crate) fn sort(&self, pass: &Pass) -> Option<&Sort> {
+        let has_operators = self.route(pass, Stage::Reduce).is_some();
+        match (pass.work, self.natives.get(&pass.step)) {
+            (Work::Reduce, Some(Native::Sort(sort))) if has_operators => Some(sort),
             _ => None,
         }
     }
@@ -281,6 +290,7 @@ impl Plan {
         job.division = Division::default();
         job.has_even_tasks = true;
         job.parts_by_size = true;
+        job.writes_only_parts = !job.splits_by_key;
         let keeps_tasks = self.route(pass, Stage::Map).is_some_and(|route| route.keeps_tasks);
         if keeps_tasks || self.maps_whole_parts(pass) {
             // No part reaches this minimum size of a task, so none is split.
@@ -288,6 +298,11 @@ impl Plan {
         }
         job.prefers_large_tasks = self.route(pass, Stage::Map).is_some_and(Route::only_combines);
         job.ignores_parts = self.mapped_step(pass).is_some_and(Native::reads_combined_rows) && pass.work != Work::Probe;
+
+        job.only_divides = self.join(pass).is_some();
+        if let Some(sort) = self.sort(pass) {
+            order::divide_by_ranges(job, sort.keys());
+        }
 
         let writing_stage = if pass.work.shuffles() { Stage::Reduce } else { Stage::Map };
         if self.route(pass, writing_stage).is_some_and(|route| route.end.may_have_blocks()) {
@@ -307,7 +322,7 @@ impl Plan {
             }
 
             let Route { takes, reads, end, batch_rows, keeps_empty, .. } =
-                self.route(pass, Stage::Map).cloned().unwrap_or_default();
+                self.routes.get(&source_name(pass.step, pass.source)).cloned().unwrap_or_default();
             let filter = read.filter().unwrap_or_default();
             let only_counts = takes == Takes::Nothing && end == End::Count;
             let batch_rows = if self.reads_no_rows(pass) { Some(0) } else { batch_rows };
@@ -336,5 +351,9 @@ pub(crate) fn function_name(pass: Option<&Pass>, stage: Stage) -> String {
         Some(pass) => (pass.step, pass.source, pass.work),
         None => (0, 0, Work::MapReduce),
     };
-    if stage == Stage::Map && work != Work::Probe { format!("{step}/{source}") } else { format!("{step}/reduce") }
+    if stage == Stage::Map && work != Work::Probe { source_name(step, source) } else { format!("{step}/reduce") }
+}
+
+fn source_name(step: usize, source: usize) -> String {
+    format!("{step}/{source}")
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use gristmill_engine::order::Ties;
-use gristmill_engine::row::Batch;
+use gristmill_engine::row::Types;
 use gristmill_engine::totals::{Merge, Results, Totals};
 use serde::Deserialize;
 
@@ -27,8 +27,9 @@ pub(super) struct Merging {
     totals: Totals,
     /// Whether its result is the finished totals.
     is_last: bool,
-    /// An empty batch with the columns of the result whose types are known, in Arrow's IPC format and hexadecimal.
-    types: Option<String>,
+    /// The columns of the input whose types are certain.
+    #[serde(default)]
+    input_types: Types,
 }
 
 impl Merging {
@@ -36,11 +37,9 @@ impl Merging {
         Merge::new(&self.totals, key::encode_cell, self.is_last)
     }
 
-    /// The reader of its result. A program without Parquet has no batches, and so needs no types.
+    /// The reader of its result.
     pub(super) fn results(&self) -> Results {
-        let stream = self.types.as_deref().and_then(|types| hex::decode(types).ok());
-        let template = stream.and_then(|stream| Batch::read_arrow(&stream).ok());
-        Results::new(&self.totals, template)
+        Results::new(&self.totals, self.totals.result_types(&self.input_types))
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use gristmill_engine::operators;
 use gristmill_engine::row::{Batch, Condition, Operator, Value};
 use gristmill_engine::stats::intake::Intake;
 use gristmill_engine::totals::Totals;
@@ -20,7 +21,13 @@ pub(crate) struct Route {
     pub(crate) takes: Takes,
     /// For [`Takes::Views`] and [`End::Totals`], the columns that the task reads; `None` if they may read any.
     pub(crate) reads: Option<Vec<String>>,
+    /// For [`Takes::Views`]: set if the task calls no function, and this program can apply all its operators to batches.
+    pub(crate) operators: Option<Vec<operators::Operator>>,
     pub(crate) end: End,
+    /// For [`End::Count`]: whether each task writes its number with its count.
+    pub(crate) counts_by_task: bool,
+    /// For [`End::Side`]: whether the interpreter must write column names that the rows may not show.
+    announces_columns: bool,
     /// See [`Scan`](gristmill_engine::row::Scan).
     pub(super) batch_rows: Option<u64>,
     pub(crate) keeps_empty: bool,
@@ -29,7 +36,7 @@ pub(crate) struct Route {
     pub(crate) may_need_actors: bool,
     /// The direction of the sort that reads the task's records, if there is one.
     pub(crate) descends: Option<Descends>,
-    /// Set if the sort that reads the task's records needs only some of them.
+    /// Set if the sort or the join that reads the task's records needs only some of them.
     pub(crate) needed: Option<Needed>,
     /// Whether each stored part is one task, so that a sample chooses the same records as if they were not stored.
     pub(crate) keeps_tasks: bool,
@@ -64,10 +71,13 @@ impl Route {
         self.takes == Takes::Nothing && matches!(self.end, End::Totals(_))
     }
 
-    /// Whether the task may start without an interpreter. A side of a join may not, because its interpreter writes the
-    /// side's column names.
+    pub(crate) fn calls_no_function(&self) -> bool {
+        self.takes == Takes::Nothing || self.operators.is_some()
+    }
+
+    /// Whether the task may start without an interpreter.
     pub(crate) fn may_do_without_interpreter(&self) -> bool {
-        self.takes == Takes::Nothing && !matches!(self.end, End::Pairs | End::Side(_))
+        self.calls_no_function() && self.end != End::Pairs && !self.announces_columns
     }
 
     pub(super) fn only_finds_columns(&self) -> bool {

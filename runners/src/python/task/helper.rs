@@ -46,7 +46,7 @@ impl File {
             Some(interpreter)
         };
 
-        if self.load(folder, context).is_err() {
+        if self.load(folder, true, context).is_err() {
             return false;
         }
         let Some(interpreter) = pool.take().or_else(start) else { return false };

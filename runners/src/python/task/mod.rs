@@ -8,6 +8,8 @@ mod helper;
 pub(crate) mod limit;
 pub(crate) mod precautions;
 
+use std::sync::Arc;
+
 use gristmill_engine::app::Format;
 use gristmill_engine::error::{Advice, Message};
 use gristmill_engine::format::records;
@@ -15,6 +17,7 @@ use gristmill_engine::input::PartitionCell;
 use gristmill_engine::job::Observer;
 use gristmill_engine::row::Batch;
 use gristmill_engine::runner::{Attempt, AttemptError, BadRecord, Counters, Failed, FileEnd, RangeRequest, Session};
+use gristmill_engine::scratch::Scratch;
 use gristmill_engine::stats::functions::Figures;
 use gristmill_engine::stats::{counters, reason_of};
 use serde::Deserialize;
@@ -25,6 +28,7 @@ use super::codec::pairs::TOO_LARGE;
 use super::codec::values::Values;
 use super::frame::{self, Frame, HEAD, Up};
 use super::input::feeder::Feeder;
+use super::input::router;
 use super::interpreter::pool::{Channel, Interpreter, Pool};
 use super::interpreter::reports::{Notes, Precaution, ReportedFailure, failed};
 use super::output::fold::{Emit, Fold};
@@ -418,8 +422,9 @@ impl<'t> Task<'t> {
                 self.feeder.router.outlet.batch(&batch, out).map_err(failed)
             }
             Up::View => self.feeder.router.write_view(payload, out).map_err(failed),
-            Up::Fetch => {
-                let answer = self.feeder.fetch(payload).map_err(failed)?;
+            Up::Fetch | Up::Operate => {
+                let answer = if kind == Up::Fetch { self.feeder.fetch(payload) } else { router::operate(payload) };
+                let answer = answer.map_err(failed)?;
                 let Some(calls) = &mut self.calls else { return Err(failed(frame.unexpected())) };
                 calls.reply(&answer);
                 Ok(())
@@ -669,7 +674,11 @@ impl Session for Task<'_> {
     }
 
     fn set_memory(&mut self, bytes: u64) {
-        self.feeder.router.outlet.set_memory(usize::try_from(bytes).unwrap_or(usize::MAX));
+        self.feeder.set_memory(bytes);
+    }
+
+    fn set_scratch(&mut self, scratch: &Arc<dyn Scratch>) {
+        self.feeder.set_scratch(scratch);
     }
 
     fn trace_inputs(&mut self) {
@@ -697,7 +706,7 @@ impl Session for Task<'_> {
             self.begin_input(out)?;
         }
 
-        let is_taken = self.feeder.router.take_batch(batch, out).map_err(failed)?;
+        let is_taken = self.feeder.take_batch(batch, out).map_err(failed)?;
         self.report_census();
         self.deliver(out)?;
         Ok(is_taken)

@@ -10,7 +10,7 @@
 
 mod typed;
 
-use gristmill_engine::row::Value;
+use gristmill_engine::row::{Column, Value};
 
 use super::marshal::{Reader, mark, number};
 use super::tags::{self, TAGGED};
@@ -72,6 +72,43 @@ pub(crate) fn encode_cell(cell: &Value<'_>, out: &mut Vec<u8>) -> Option<()> {
     };
 
     match cell {
+        Value::Date(days) => put_time(1, (*days).into(), out),
+        Value::DateTime(nanos) => put_time(2, *nanos, out),
+        Value::Instant(nanos) | Value::Zoned(nanos, _) => put_time(3, *nanos, out),
+        Value::Time(nanos) => put_time(4, (*nanos).into(), out),
+        Value::Duration(nanos) => put_time(5, *nanos, out),
+        _ => encode_value(cell, out)?,
+    }
+    Some(())
+}
+
+/// Appends what [`encode`] gives for the tuple of a row's cells in these columns.
+#[inline]
+pub(crate) fn encode_cells(columns: &[Column<'_>], row: usize, out: &mut Vec<u8>) -> Option<()> {
+    out.push(TUPLE);
+    for column in columns {
+        column.with_cell(
+            row,
+            #[inline(always)]
+            |cell| encode_value(cell, out),
+        )?;
+    }
+    out.push(END);
+    Some(())
+}
+
+/// Appends the encoding of a tuple whose only item `append` encodes.
+pub(crate) fn encode_single(out: &mut Vec<u8>, append: impl FnOnce(&mut Vec<u8>) -> Option<()>) -> Option<()> {
+    out.push(TUPLE);
+    append(out)?;
+    out.push(END);
+    Some(())
+}
+
+/// Appends the encoding of a cell within a tuple.
+#[inline(always)]
+fn encode_value(cell: &Value<'_>, out: &mut Vec<u8>) -> Option<()> {
+    match cell {
         Value::Null => out.push(NONE),
         Value::Int(n) => put_whole(*n, out),
         Value::Float(x) => {
@@ -81,19 +118,25 @@ pub(crate) fn encode_cell(cell: &Value<'_>, out: &mut Vec<u8>) -> Option<()> {
             out.push(STR);
             put_escaped(text, out);
         }
-        Value::Date(days) => put_time(1, (*days).into(), out),
-        Value::DateTime(nanos) => put_time(2, *nanos, out),
-        Value::Instant(nanos) | Value::Zoned(nanos, _) => put_time(3, *nanos, out),
-        Value::Time(nanos) => put_time(4, (*nanos).into(), out),
-        Value::Duration(nanos) => put_time(5, *nanos, out),
-        _ => {
-            let mut key = Vec::new();
-            tags::write(cell, mark::TUPLE, &mut key);
-            let depth = 1;
-            encode_item(&mut Reader(&key), out, depth)?;
-        }
+        _ => encode_rare_value(cell, out)?,
     }
     Some(())
+}
+
+#[inline(never)]
+fn encode_rare_value(cell: &Value<'_>, out: &mut Vec<u8>) -> Option<()> {
+    if let Some(name) = typed::name(cell) {
+        out.extend_from_slice(&[TUPLE, TYPED, STR]);
+        put_escaped(name.as_bytes(), out);
+        encode_value(&typed::content(cell)?, out)?;
+        out.push(END);
+        return Some(());
+    }
+
+    let mut key = Vec::new();
+    tags::write(cell, mark::TUPLE, &mut key);
+    let depth = 1;
+    encode_item(&mut Reader(&key), out, depth).map(drop)
 }
 
 /// Appends the encoding of an integer. It copies a fixed number of bytes, which needs no call of `memcpy`.
@@ -282,27 +325,35 @@ fn mantissa_and_exponent(x: f64) -> (u64, i32) {
     (IMPLICIT_ONE | fraction, biased_exponent - EXPONENT_BIAS - FRACTION_BITS as i32)
 }
 
+/// Appends the encoding of the integer part of a finite float, and returns its fraction.
+#[inline]
+fn put_whole_part(x: f64, out: &mut Vec<u8>) -> Option<f64> {
+    /// Floats from here on have no fraction. Those below fit into 64 bits.
+    const LARGE: f64 = (1u64 << 62) as f64;
+
+    if x.abs() < LARGE {
+        let whole = x as i64;
+        put_whole(whole.into(), out);
+        out.pop();
+        return Some(x - whole as f64);
+    }
+
+    // Split the shift into whole bytes and remaining bits.
+    let (mantissa, exponent) = mantissa_and_exponent(x);
+    let shifted = u128::from(mantissa) << (exponent % 8);
+    let mut magnitude = shifted.to_be_bytes().to_vec();
+    magnitude.extend(std::iter::repeat_n(0, exponent as usize / 8));
+    put_integer(x < 0.0, trimmed(&magnitude), out)?;
+    Some(0.0)
+}
+
 fn encode_float(x: f64, out: &mut Vec<u8>) -> Option<bool> {
     if x.is_nan() {
         out.push(NAN);
     } else if x.is_infinite() {
         out.push(if x > 0.0 { POSITIVE_INFINITY } else { NEGATIVE_INFINITY });
     } else {
-        let whole = x.trunc();
-        let fraction = x.fract();
-        let (mantissa, exponent) = if whole == 0.0 { (0, 0) } else { mantissa_and_exponent(whole) };
-        let magnitude = if exponent <= 0 {
-            let integer = mantissa.checked_shr(exponent.unsigned_abs()).unwrap_or(0);
-            integer.to_be_bytes().to_vec()
-        } else {
-            // Split the shift into whole bytes and remaining bits.
-            let shifted = u128::from(mantissa) << (exponent % 8);
-            let mut bytes = shifted.to_be_bytes().to_vec();
-            bytes.extend(std::iter::repeat_n(0, exponent as usize / 8));
-            bytes
-        };
-
-        put_integer(x < 0.0, trimmed(&magnitude), out)?;
+        let fraction = put_whole_part(x, out)?;
         if fraction == 0.0 {
             out.push(WHOLE);
             return Some(false);

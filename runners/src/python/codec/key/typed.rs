@@ -30,8 +30,17 @@ pub(super) fn name(value: &Value<'_>) -> Option<&'static str> {
 
 /// The plain key for a value, in marshal's format.
 pub(super) fn plain(value: &Value<'_>) -> Option<Vec<u8>> {
-    let content = match value {
-        Value::Decimal(digits) => return of_decimal(digits).or_else(|| of_wide_decimal(digits)),
+    if let Value::Decimal(digits) = value {
+        return of_decimal(digits).or_else(|| of_wide_decimal(digits));
+    }
+
+    let type_name = Value::text(name(value)?.as_bytes());
+    Some(marshalled(TYPED_PREFIX, [type_name, content(value)?]))
+}
+
+/// What follows the [`name`] of a value's type in its key.
+pub(super) fn content(value: &Value<'_>) -> Option<Value<'static>> {
+    Some(match value {
         Value::Date(days) => {
             let [year, month, day, ..] = calendar(start_of(*days)).ok()?;
             let mut text = Vec::with_capacity("YYYY-MM-DD".len());
@@ -48,9 +57,7 @@ pub(super) fn plain(value: &Value<'_>) -> Option<Vec<u8>> {
         Value::Time(nanos) => Value::Int((*nanos).into()),
         Value::Uuid(n) => Value::Bytes(n.to_be_bytes().to_vec().into()),
         _ => return None,
-    };
-    let type_name = Value::text(name(value)?.as_bytes());
-    Some(marshalled(TYPED_PREFIX, [type_name, content]))
+    })
 }
 
 /// Appends the last `places` decimal digits of `n`. This is faster than `format!`.

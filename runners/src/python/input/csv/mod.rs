@@ -201,7 +201,12 @@ fn route(batch: &Batch, offsets: &[u32], len: usize, router: &mut Router, out: &
         return router.parsed(batch, len, out);
     }
 
-    router.held.push(batch);
+    let is_taken = router.take_batch(batch, out)?;
+    if is_taken {
+        router.skip(len);
+        return Ok(true);
+    }
+
     let reads = router.reads.clone();
     let as_arrow = false;
     let describe = |out: &mut Vec<u8>| views::describe(batch, reads.as_deref(), as_arrow, out);

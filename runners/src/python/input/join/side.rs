@@ -1,124 +1,125 @@
 //! Reads the records of one side of a join: its rows, their keys, and their columns.
 //!
 //! A key is encoded as in any shuffle, so that 1 and 1.0 match. A row with a missing value in its key has no match. A
-//! row of a batch is serialized as [`mark::PACKED`], the id of its template (its schema), and its cells. Any other row
-//! is serialized as a value in marshal's format.
+//! row that is in no batch is a value in marshal's format.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use gristmill_engine::mem::hash::stable_hash;
-use gristmill_engine::row::{Batch, Value};
+use gristmill_engine::join::NO_KEY;
+use gristmill_engine::mem::digest::Digest;
+use gristmill_engine::order::Items;
+use gristmill_engine::row::{Batch, Column, Value};
 
 use crate::python::codec::marshal::{Reader, begin, mark};
 use crate::python::codec::pairs::{self, DAMAGED, TOO_LARGE};
 use crate::python::codec::{key, tags};
 
-/// The schemas of a side. Each schema is stored as a template: an empty batch, identified by the hash of its bytes.
+/// The schemas of a side. Each schema is stored as a template: an empty batch.
 #[derive(Clone, Default)]
 pub(super) struct Templates {
     pub(super) all: Vec<Batch>,
     /// Size in bytes of an all-null row. Fixed-size lists take space even when they are null.
     pub(super) blank_size: usize,
-    numbers: BTreeMap<u64, usize>,
+    digests: BTreeSet<Digest>,
     /// The field names of the rows that are not in a batch.
     fields: BTreeSet<Vec<u8>>,
 }
 
 impl Templates {
-    pub(super) fn get(&self, id: u64) -> Result<&Batch, String> {
-        let number = *self.numbers.get(&id).ok_or(DAMAGED)?;
-        Ok(&self.all[number])
-    }
-
-    /// Adds a template in Arrow's IPC format, and returns its id.
-    pub(super) fn add(&mut self, bytes: &[u8]) -> Result<u64, String> {
-        let id = stable_hash(bytes);
-        if !self.numbers.contains_key(&id) {
+    /// Adds a template in Arrow's IPC format, and returns whether it is new.
+    pub(super) fn add(&mut self, bytes: &[u8]) -> Result<bool, String> {
+        let is_new = self.digests.insert(Digest::of(bytes));
+        if is_new {
             let template = Batch::read_arrow(bytes)?;
             let blank_row = Batch::blank(std::slice::from_ref(&template), 1)?;
             self.blank_size = self.blank_size.max(blank_row.size());
             self.all.push(template);
-            self.numbers.insert(id, self.all.len() - 1);
         }
-        Ok(id)
+        Ok(is_new)
     }
 }
 
 /// The rows of one record.
 #[derive(Default)]
 pub(super) struct Rows {
-    /// The encoded keys, and the end offset of each. A row that cannot match has an empty key.
-    keys: Vec<u8>,
-    ends: Vec<usize>,
+    /// The encoded key of each row.
+    pub(super) keys: Items,
     /// The first key, in marshal's format. Used to name the key's type in a message.
     pub(super) example: Vec<u8>,
-    /// The record's batch with the id of its template. Without a batch, `value` holds the record's only row.
-    pub(super) batch: Option<(Batch, u64)>,
+    /// The record's batch. Without one, `value` holds the record's only row.
+    pub(super) batch: Option<Batch>,
     pub(super) value: Vec<u8>,
     /// A template that this record has added, in Arrow's IPC format.
     pub(super) new_template: Option<Vec<u8>>,
 }
 
 impl Rows {
-    pub(super) fn len(&self) -> usize {
-        self.ends.len()
-    }
-
-    pub(super) fn key(&self, row: usize) -> &[u8] {
-        let start = if row == 0 { 0 } else { self.ends[row - 1] };
-        &self.keys[start..self.ends[row]]
-    }
-
     /// Parses a record, replacing the current rows. `names` are the key columns.
     pub(super) fn read(&mut self, record: &[u8], names: &[String], templates: &mut Templates) -> Result<(), String> {
+        if Batch::is_stored(record) {
+            return self.set_batch(Batch::of_stored(record)?, names, templates);
+        }
+
+        self.clear();
+        match self.read_pair(record, &mut templates.fields)? {
+            Some(template) => self.add_template(&template, templates),
+            None => Ok(()),
+        }
+    }
+
+    /// Replaces the current rows with those of a batch.
+    pub(super) fn set_batch(
+        &mut self,
+        batch: Batch,
+        names: &[String],
+        templates: &mut Templates,
+    ) -> Result<(), String> {
+        self.clear();
+        if !batch.is_empty() {
+            let keys = batch.select(names).ok_or(DAMAGED)?;
+            let columns = (0..names.len()).map(|n| keys.column(n)).collect::<Result<Vec<_>, _>>()?;
+            for row in 0..batch.len() {
+                self.add_cells(&columns, row)?;
+            }
+        }
+
+        let template = self.batch.insert(batch).template()?;
+        self.add_template(&template, templates)
+    }
+
+    fn clear(&mut self) {
         self.keys.clear();
         self.example.clear();
         self.value.clear();
-        self.ends.clear();
         self.batch = None;
-
-        let template = if Batch::is_stored(record) {
-            let batch = Batch::of_stored(record)?;
-            Some(self.read_batch(batch, names)?)
-        } else {
-            self.read_pair(record, &mut templates.fields)?
-        };
-
         self.new_template = None;
-        if let Some(template) = template {
-            let known = templates.all.len();
-            let mut bytes = Vec::new();
-            template.write_arrow(&mut bytes)?;
-            let id = templates.add(&bytes)?;
-            if let Some((_, template_id)) = &mut self.batch {
-                *template_id = id;
-            }
-            if templates.all.len() > known {
-                self.new_template = Some(bytes);
-            }
+    }
+
+    fn add_template(&mut self, template: &Batch, templates: &mut Templates) -> Result<(), String> {
+        let mut bytes = Vec::new();
+        template.write_arrow(&mut bytes)?;
+        if templates.add(&bytes)? {
+            self.new_template = Some(bytes);
         }
         Ok(())
     }
 
-    fn read_batch(&mut self, batch: Batch, names: &[String]) -> Result<Batch, String> {
-        if !batch.is_empty() {
-            let keys = batch.select(names).ok_or(DAMAGED)?;
-            let columns = (0..names.len()).map(|n| keys.cells(n)).collect::<Result<Vec<_>, _>>()?;
-            let mut key = Vec::new();
-            for row in 0..batch.len() {
-                key.clear();
-                begin(mark::TUPLE, names.len(), &mut key);
-                for cells in &columns {
-                    tags::write(&cells[row], mark::TUPLE, &mut key);
-                }
-                let has_null = columns.iter().any(|cells| matches!(cells[row], Value::Null));
-                self.add_key(&key, has_null)?;
-            }
+    #[inline]
+    fn add_cells(&mut self, columns: &[Column<'_>], row: usize) -> Result<(), &'static str> {
+        if columns.iter().any(|column| column.is_null(row)) {
+            self.keys.push(NO_KEY);
+            return Ok(());
         }
 
-        // `read` fills in the id of the template.
-        let (batch, _) = self.batch.insert((batch, 0));
-        batch.template()
+        if self.example.is_empty() {
+            let mut key = Vec::new();
+            begin(mark::TUPLE, columns.len(), &mut key);
+            for column in columns {
+                tags::write(&column.cell(row), mark::TUPLE, &mut key);
+            }
+            self.example.extend_from_slice(unwrap_single_column(&key));
+        }
+        self.keys.push_with(|bytes| key::encode_cells(columns, row, bytes)).ok_or(TOO_LARGE)
     }
 
     /// Reads a pair, and returns a template with the row's new fields, if any. A pair without a key is not a row: it
@@ -153,37 +154,14 @@ impl Rows {
     }
 
     fn add_key(&mut self, key: &[u8], is_incomplete: bool) -> Result<(), String> {
-        if !is_incomplete {
-            key::encode(key, &mut self.keys).ok_or(TOO_LARGE)?;
-            if self.example.is_empty() {
-                self.example.extend_from_slice(unwrap_single_column(key));
-            }
+        if is_incomplete {
+            self.keys.push(NO_KEY);
+            return Ok(());
         }
-        self.ends.push(self.keys.len());
+
+        self.example.extend_from_slice(unwrap_single_column(key));
+        self.keys.push_with(|bytes| key::encode(key, bytes)).ok_or(TOO_LARGE)?;
         Ok(())
-    }
-
-    /// Calls `take` with the key and the bytes of each row.
-    pub(super) fn each(&self, mut take: impl FnMut(&[u8], &[u8])) -> Result<(), String> {
-        if self.len() == 0 {
-            return Ok(());
-        }
-        let Some((batch, id)) = &self.batch else {
-            for row in 0..self.len() {
-                take(self.key(row), &self.value);
-            }
-            return Ok(());
-        };
-
-        let mut bytes = [&[mark::PACKED][..], &id.to_le_bytes()].concat();
-        let mut row = 0;
-        let head = bytes.len();
-        batch.pack_cells(&mut |cells| {
-            bytes.truncate(head);
-            bytes.extend_from_slice(cells);
-            take(self.key(row), &bytes);
-            row += 1;
-        })
     }
 }
 

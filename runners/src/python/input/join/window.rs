@@ -4,17 +4,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use gristmill_engine::error::Message;
+use gristmill_engine::join::{LEFT, Pairs, RIGHT};
+use gristmill_engine::mem::digest::Digest;
+use gristmill_engine::order::{self, Content, HeldRow, Items};
 use gristmill_engine::row::{Batch, Value};
 
 use super::shapes;
-use super::side::Templates;
+use super::side::{Templates, unwrap_single_column};
 use crate::python::codec::marshal::{Reader, begin, mark};
 use crate::python::codec::pairs::DAMAGED;
-use crate::python::codec::tags;
+use crate::python::codec::{key, tags};
 use crate::python::frame::{self, CACHED, Down};
 use crate::python::input::probe::KeyTypes;
 use crate::python::input::router::Router;
-use crate::python::plan::{ByName, LEFT, RIGHT};
+use crate::python::plan::ByName;
 
 /// A window is full at this many pairs or bytes.
 const FULL_PAIRS: usize = 8192;
@@ -30,8 +33,9 @@ const LOST_TYPES: &str = "a join turns a table's rows into Python's values, and 
 pub(super) enum Row<'r> {
     /// Placeholder for the missing match of a row.
     Blank,
-    /// A row in the format that `side.rs` describes.
-    Stored(&'r [u8]),
+    /// A value in marshal's format.
+    Value(&'r [u8]),
+    Held(HeldRow<'r>),
     /// The index of a row in [`Window::current`], and the bytes that it adds to the window.
     Current(u32, usize),
 }
@@ -42,54 +46,76 @@ enum Kind {
     Blank,
     Values,
     Current,
-    /// Packed rows, with the id of their template.
-    Packed(u64),
+    /// Rows of held batches with this schema.
+    Held(Digest),
 }
 
+/// The rows of one side in a group of pairs. Their kind decides which field has them.
 #[derive(Default)]
 struct Rows {
-    bytes: Vec<u8>,
-    /// The end offset of each row in `bytes`. For `Kind::Current`, each row's index in the current batch instead.
-    ends: Vec<usize>,
+    values: Items,
+    current: Vec<u32>,
+    held: order::Window,
 }
 
-impl Rows {
-    fn values(&self) -> impl Iterator<Item = &[u8]> {
-        let starts = std::iter::once(&0).chain(&self.ends);
-        starts.zip(&self.ends).map(|(start, end)| &self.bytes[*start..*end])
+/// The pairs whose rows are of the same kinds.
+struct Group {
+    kinds: [Kind; 2],
+    sides: [Rows; 2],
+    len: usize,
+}
+
+/// One side of some pairs, once its rows are copied.
+enum Side {
+    Table(Batch),
+    /// Rows in marshal's format.
+    Values(Items),
+}
+
+impl Side {
+    /// The rows with these numbers.
+    fn chosen(&self, numbers: &[usize]) -> Result<Self, String> {
+        match self {
+            Self::Table(batch) => batch.take(&Vec::from_iter(numbers.iter().map(|n| *n as u32))).map(Self::Table),
+            Self::Values(values) => {
+                let mut chosen = Items::default();
+                for number in numbers {
+                    chosen.push(values.get(*number));
+                }
+                Ok(Self::Values(chosen))
+            }
+        }
     }
 
-    /// The rows with these numbers.
-    fn chosen(&self, kind: Kind, numbers: &[usize]) -> Self {
-        let mut chosen = Self::default();
-        for &number in numbers {
-            if kind == Kind::Current {
-                chosen.ends.push(self.ends[number]);
-                continue;
-            }
-
-            let start = if number == 0 { 0 } else { self.ends[number - 1] };
-            chosen.bytes.extend_from_slice(&self.bytes[start..self.ends[number]]);
-            chosen.ends.push(chosen.bytes.len());
-        }
-        chosen
+    fn has_types(&self) -> bool {
+        matches!(self, Self::Table(batch) if batch.has_types())
     }
 
     /// The rows as a batch; `None` unless Arrow can hold the values unchanged. With `merges`, a row may get nulls for
     /// the fields that only other rows have.
     fn as_batch(&self, merges: bool) -> Option<Batch> {
+        let values = match self {
+            Self::Table(batch) => return Some(batch.clone()),
+            Self::Values(values) => values,
+        };
+
         let read_row = |value| tags::read_value(&mut Reader(value)).filter(|row| matches!(row, Value::Struct(_)));
-        let rows: Vec<_> = self.values().map(read_row).collect::<Option<_>>()?;
+        let rows: Vec<_> = values.iter().map(read_row).collect::<Option<_>>()?;
         if merges { Batch::of_unpadded_rows(&rows) } else { Batch::of_exact_rows(&rows) }
     }
 
-    fn of_batch(batch: &Batch) -> Result<Self, Message> {
-        let mut rows = Self::default();
+    fn into_values(self) -> Result<Items, Message> {
+        let batch = match self {
+            Self::Table(batch) => batch,
+            Self::Values(values) => return Ok(values),
+        };
+
+        let mut values = Items::default();
         for row in batch.rows() {
-            tags::write(&row?, mark::LIST, &mut rows.bytes);
-            rows.ends.push(rows.bytes.len());
+            let row = row?;
+            values.push_with(|bytes| tags::write(&row, mark::LIST, bytes));
         }
-        Ok(rows)
+        Ok(values)
     }
 }
 
@@ -100,7 +126,7 @@ pub(super) struct Window {
     /// In a broadcast join, the batch of the large side whose keys are being looked up.
     pub(super) current: Option<Batch>,
     /// The pairs, grouped by the kinds of their rows, in order of first occurrence.
-    groups: Vec<([Kind; 2], [Rows; 2])>,
+    groups: Vec<Group>,
     numbers: BTreeMap<[Kind; 2], usize>,
     pairs: usize,
     bytes: usize,
@@ -126,48 +152,58 @@ impl Window {
         self.pairs == 0
     }
 
-    pub(super) fn is_full(&self) -> bool {
-        self.pairs >= FULL_PAIRS || self.bytes >= FULL_BYTES
+    /// Adds a left and a right row.
+    #[inline(always)]
+    pub(super) fn push(&mut self, mut rows: [Row<'_>; 2]) -> Result<(), String> {
+        let mut kinds = [Kind::Blank; 2];
+        for (kind, row) in kinds.iter_mut().zip(&mut rows) {
+            *kind = match *row {
+                Row::Blank => Kind::Blank,
+                Row::Value(_) => Kind::Values,
+                Row::Current(..) => Kind::Current,
+                Row::Held(held) => match held.block.content(held.row) {
+                    Content::Row(schema) => Kind::Held(schema),
+                    Content::Record(value) => {
+                        *row = Row::Value(value);
+                        Kind::Values
+                    }
+                },
+            };
+        }
+
+        let is_first_group = self.groups.first().is_some_and(|first| first.kinds == kinds);
+        let number = if is_first_group { 0 } else { self.number_of(kinds) };
+        let group = &mut self.groups[number];
+        for side in [LEFT, RIGHT] {
+            let chosen = &mut group.sides[side];
+            self.bytes += match rows[side] {
+                Row::Blank => self.templates[side].blank_size,
+                Row::Value(value) => {
+                    chosen.values.push(value);
+                    value.len()
+                }
+                Row::Current(index, size) => {
+                    chosen.current.push(index);
+                    size
+                }
+                Row::Held(HeldRow { lane, block, row }) => {
+                    chosen.held.push(lane, block, row)?;
+                    block.row_size(row)
+                }
+            };
+        }
+
+        group.len += 1;
+        self.pairs += 1;
+        Ok(())
     }
 
-    /// Adds a left and a right row.
-    #[inline]
-    pub(super) fn add(&mut self, rows: [Row<'_>; 2]) {
-        let parts = rows.map(|row| match row {
-            Row::Blank => (Kind::Blank, &[][..]),
-            Row::Current(..) => (Kind::Current, &[][..]),
-            Row::Stored(bytes) => match bytes.strip_prefix(&[mark::PACKED]).and_then(<[u8]>::split_first_chunk) {
-                Some((id, cells)) => (Kind::Packed(u64::from_le_bytes(*id)), cells),
-                None => (Kind::Values, bytes),
-            },
-        });
-
-        let kinds = parts.map(|(kind, _)| kind);
-        let count = self.groups.len();
-        let is_first_group = self.groups.first().is_some_and(|(first, _)| *first == kinds);
-        let number = if is_first_group { 0 } else { *self.numbers.entry(kinds).or_insert(count) };
-        if number == count {
-            self.groups.push((kinds, Default::default()));
-        }
-
-        let (_, group) = &mut self.groups[number];
-        for side in [LEFT, RIGHT] {
-            let side_rows = &mut group[side];
-            let (_, bytes) = parts[side];
-            side_rows.bytes.extend_from_slice(bytes);
-
-            let (end, size) = match rows[side] {
-                Row::Current(index, size) => (index as usize, size),
-                _ => (side_rows.bytes.len(), bytes.len()),
-            };
-            side_rows.ends.push(end);
-            self.bytes += size;
-        }
-
-        if let Some(side) = kinds.iter().position(|kind| *kind == Kind::Blank) {
-            self.bytes += self.templates[side].blank_size;
-        }
-        self.pairs += 1;
+    /// The index of a group, which is added if it is new.
+    fn number_of(&mut self, kinds: [Kind; 2]) -> usize {
+        *self.numbers.entry(kinds).or_insert_with(|| {
+            self.groups.push(Group { kinds, sides: Default::default(), len: 0 });
+            self.groups.len() - 1
+        })
     }
 
     /// Emits all pairs, and empties the window.
@@ -178,90 +214,85 @@ impl Window {
         self.bytes = 0;
 
         let left_names = self.join.left_names(&self.templates[LEFT].all);
-        for (kinds, rows) in std::mem::take(&mut self.groups) {
-            self.emit(kinds, &rows, &left_names, router, out)?;
+        for Group { kinds, sides: [left, right], len } in std::mem::take(&mut self.groups) {
+            let left = self.copy(LEFT, kinds[LEFT], left, len)?;
+            if self.join.how.only_filters() {
+                emit_alone(left, router, out)?;
+                continue;
+            }
+
+            let right = self.copy(RIGHT, kinds[RIGHT], right, len)?;
+            self.emit([left, right], kinds[LEFT] != Kind::Blank, &left_names, router, out)?;
         }
         Ok(())
     }
 
-    /// Emits a group of pairs, as batches if one side is a table and Arrow can hold the other.
+    fn copy(&self, side: usize, kind: Kind, rows: Rows, len: usize) -> Result<Side, String> {
+        let batch = match kind {
+            Kind::Values => return Ok(Side::Values(rows.values)),
+            Kind::Blank => Batch::blank(&self.templates[side].all, len)?,
+            Kind::Held(_) => rows.held.batch()?,
+            Kind::Current => {
+                let batch = self.current.as_ref().ok_or(DAMAGED)?;
+                let has_repeats = !rows.current.is_sorted_by(|a, b| a < b);
+                if has_repeats { batch.take(&rows.current)? } else { batch.only(&rows.current)? }
+            }
+        };
+        Ok(Side::Table(batch))
+    }
+
+    /// Emits some pairs, as batches if one side is a table and Arrow can hold the other. For `has_left`, see
+    /// [`ByName::zipped`].
     fn emit(
         &self,
-        kinds: [Kind; 2],
-        rows: &[Rows; 2],
+        sides: [Side; 2],
+        has_left: bool,
         left_names: &BTreeSet<String>,
         router: &mut Router,
         out: &mut Vec<u8>,
     ) -> Result<(), Message> {
-        let tables = [self.table(LEFT, kinds[LEFT], &rows[LEFT])?, self.table(RIGHT, kinds[RIGHT], &rows[RIGHT])?];
-        let has_types = tables.iter().flatten().any(Batch::has_types);
-        let batch = |side: usize| match &tables[side] {
-            Some(table) => Some(table.clone()),
-            None if has_types => rows[side].as_batch(router.merges()),
-            None => None,
-        };
-        if let (Some(left), Some(right)) = (batch(LEFT), batch(RIGHT)) {
-            let has_left = kinds[LEFT] != Kind::Blank;
+        let has_types = sides.iter().any(Side::has_types);
+        let values = sides.iter().find_map(|side| if let Side::Values(values) = side { Some(values) } else { None });
+        if (has_types || values.is_none())
+            && let Some(left) = sides[LEFT].as_batch(router.merges())
+            && let Some(right) = sides[RIGHT].as_batch(router.merges())
+        {
             let joined = self.join.zipped(&[left, right], has_left, left_names)?;
             return router.batch(&joined, out);
         }
 
-        if has_types {
-            let side = if kinds[LEFT] == Kind::Values { LEFT } else { RIGHT };
-            let alike = shapes::divide(rows[side].values());
+        if has_types && let Some(values) = values {
+            let alike = shapes::divide(values.iter());
             if (2..=MAX_SHAPES).contains(&alike.len()) {
                 for numbers in alike {
-                    let chosen = [LEFT, RIGHT].map(|side| rows[side].chosen(kinds[side], &numbers));
-                    self.emit(kinds, &chosen, left_names, router, out)?;
+                    let chosen = [sides[LEFT].chosen(&numbers)?, sides[RIGHT].chosen(&numbers)?];
+                    self.emit(chosen, has_left, left_names, router, out)?;
                 }
                 return Ok(());
             }
             router.note.get_or_insert(LOST_TYPES);
         }
 
-        let [left, right] = tables.map(|table| table.as_ref().map(Rows::of_batch).transpose());
-        let left = left?;
-        let right = right?;
-        let lefts = left.as_ref().unwrap_or(&rows[LEFT]);
-        let rights = right.as_ref().unwrap_or(&rows[RIGHT]);
-        send_values(lefts, rights, left_names, router);
+        let [left, right] = sides;
+        send_values(left.into_values()?.iter().zip(right.into_values()?.iter()), left_names, router);
         Ok(())
     }
 
-    /// The rows as a batch; `None` for `Kind::Values`.
-    fn table(&self, side: usize, kind: Kind, rows: &Rows) -> Result<Option<Batch>, String> {
-        Ok(Some(match kind {
-            Kind::Values => return Ok(None),
-            Kind::Blank => Batch::blank(&self.templates[side].all, rows.ends.len())?,
-            Kind::Packed(id) => self.templates[side].get(id)?.unpack(&rows.bytes, &rows.ends)?,
-            Kind::Current => {
-                let batch = self.current.as_ref().ok_or(DAMAGED)?;
-                let is_whole_batch = rows.ends.iter().copied().eq(0..batch.len());
-                if is_whole_batch {
-                    batch.clone()
-                } else {
-                    let indexes: Vec<_> = rows.ends.iter().map(|index| *index as u32).collect();
-                    batch.take(&indexes)?
-                }
-            }
-        }))
-    }
-
-    /// Emits the last pairs. If the join has no results, emits an empty batch, so that the output still has its
+    /// Follows the last flush. If the join has no results, emits an empty batch, so that the output still has its
     /// columns. Also forwards the metadata of both sides.
     pub(super) fn finish(&mut self, router: &mut Router, out: &mut Vec<u8>) -> Result<(), Message> {
-        self.flush(router, out)?;
-
-        let knows_both_schemas = self.templates.iter().all(|side| !side.all.is_empty());
-        if !self.has_emitted && knows_both_schemas {
-            let [left, right] = self.templates.each_ref().map(|side| Batch::blank(&side.all, 0));
-            let has_left = true;
-            let left_names = self.join.left_names(&self.templates[LEFT].all);
-            let empty = self.join.zipped(&[left?, right?], has_left, &left_names)?;
-            router.batch(&empty, out)?;
+        if self.join.how.only_filters() {
+            self.templates[RIGHT] = Templates::default();
         }
 
         let [lefts, rights] = self.templates.each_ref().map(|side| &side.all);
+        let knows_schemas = !lefts.is_empty() && (!rights.is_empty() || self.join.how.only_filters());
+        if !self.has_emitted && knows_schemas {
+            let sides = [Batch::blank(lefts, 0)?, Batch::blank(rights, 0)?];
+            let has_left = true;
+            router.batch(&self.join.zipped(&sides, has_left, &self.join.left_names(lefts))?, out)?;
+        }
+
         for template in lefts.iter().filter(|template| template.is_only_metadata()) {
             router.batch(template, out)?;
         }
@@ -275,10 +306,54 @@ impl Window {
     }
 }
 
+impl Pairs for Window {
+    fn add_schema(&mut self, side: usize, schema: &[u8]) -> Result<(), String> {
+        self.templates[side].add(schema).map(drop)
+    }
+
+    #[inline]
+    fn note_key(&mut self, side: usize, key: &[u8]) {
+        let mut decoded = Vec::new();
+        if self.types.lacks(side) && key::decode(key, &mut decoded).is_some() {
+            self.types.add_unmatched(side, unwrap_single_column(&decoded));
+        }
+    }
+
+    #[inline]
+    fn note_match(&mut self) {
+        self.types.has_match = true;
+    }
+
+    #[inline]
+    fn add(&mut self, rows: [Option<HeldRow<'_>>; 2]) -> Result<(), String> {
+        self.push(rows.map(|row| row.map_or(Row::Blank, Row::Held)))
+    }
+
+    #[inline]
+    fn is_full(&self) -> bool {
+        self.pairs >= FULL_PAIRS || self.bytes >= FULL_BYTES
+    }
+}
+
+/// Emits left rows without a partner.
+fn emit_alone(rows: Side, router: &mut Router, out: &mut Vec<u8>) -> Result<(), Message> {
+    const NO_COLUMNS: &[u8] = &[mark::DICT, mark::NULL];
+
+    match rows {
+        Side::Table(batch) => router.batch(&batch, out)?,
+        Side::Values(values) => send_values(values.iter().map(|row| (row, NO_COLUMNS)), &BTreeSet::new(), router),
+    }
+    Ok(())
+}
+
 /// Sends the pairs to the interpreter as `Matches` frames, in which each left row has exactly one match. The
 /// key of a frame's first row is the list of `left_names`, if there are any. All other keys are `None`.
-fn send_values(lefts: &Rows, rights: &Rows, left_names: &BTreeSet<String>, router: &mut Router) {
-    let mut pairs = lefts.values().zip(rights.values()).peekable();
+fn send_values<'p>(
+    pairs: impl Iterator<Item = (&'p [u8], &'p [u8])>,
+    left_names: &BTreeSet<String>,
+    router: &mut Router,
+) {
+    let mut pairs = pairs.peekable();
     let mut items = Vec::new();
     while pairs.peek().is_some() {
         let mut count = 0;

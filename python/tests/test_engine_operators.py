@@ -1,0 +1,88 @@
+"""Operations without a function run in the engine, and give what they give with an interpreter."""
+
+from __future__ import annotations
+
+import os
+import sys
+from typing import Any, Callable
+
+import gristmill as gm
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+from conftest import script
+
+ROWS = [{"n": n, "text": str(n % 7), "items": list(range(n % 4)), "point": {"x": n, "y": None}} for n in range(200)]
+OPERATIONS: dict[str, Callable[[Any], Any]] = {
+    "columns": lambda data: data.drop("point").rename({"n": "m"}).select("text", "m"),
+    "explode": lambda data: data.explode("items", keep_empty=True),
+    "unnest": lambda data: data.unnest("point", separator="_"),
+    "cast": lambda data: data.cast({"text": int, "n": str}),
+    "row index": lambda data: data.with_row_index("number", offset=5),
+    "sample": lambda data: data.sample(0.3, seed=4),
+    "after a sort": lambda data: data.sort_by("text").explode("items").drop("point"),
+    "after a join": lambda data: data.join(data.select("n").sample(0.5, seed=1), on="n", how="anti").cast({"n": float}),
+}
+
+
+@pytest.mark.one_version
+@pytest.mark.parametrize("name", OPERATIONS)
+def test_a_table_gives_what_its_dictionaries_give(place: str, name: str) -> None:
+    operation = OPERATIONS[name]
+    wanted = operation(gm.from_list(ROWS, parts=1)).collect()
+    assert operation(gm.from_list(pa.Table.from_pylist(ROWS), parts=1)).to_arrow().to_pylist() == wanted
+
+
+@pytest.mark.one_version
+def test_an_interpreter_continues_where_the_engine_has_stopped() -> None:
+    # One task reads all files. The engine cannot cast the text of the second.
+    os.mkdir("in")
+    texts = [["1"] * 50, ["2.0"] * 50, ["3"] * 50]
+    for number, column in enumerate(texts):
+        pq.write_table(pa.table({"text": column}), f"in/{number}.parquet")
+
+    def chosen(data: Any) -> Any:
+        return data.with_row_index("number").sample(0.5, seed=9).cast({"text": int})
+
+    wanted = chosen(gm.from_list([{"text": text} for column in texts for text in column], parts=1)).collect()
+    assert {row["text"] for row in wanted} == {1, 2, 3}
+    assert chosen(gm.read_parquet("in")).to_arrow().to_pylist() == wanted
+
+
+@pytest.mark.one_version
+def test_rows_of_parquet_are_numbered_across_tasks_without_being_stored(place: str) -> None:
+    count = 400_000
+    path = f"{place}/in.parquet"
+    pq.write_table(pa.table({"n": range(count)}), path, row_group_size=30_000, compression="none")
+    numbered = gm.read_parquet(path, filters=[("n", ">=", 10)]).with_row_index("number", offset=10)
+    table = numbered.to_arrow()
+    assert table["number"].equals(table["n"]) and len(table) == count - 10
+
+
+WITHOUT_FUNCTIONS = """
+import glob, os, sys
+import gristmill as gm
+
+def children(process):
+    lists = glob.glob(f"/proc/{process}/task/*/children")
+    return [child for path in lists for child in open(path).read().split()]
+
+data = gm.read_parquet("in.parquet")
+numbered = data.with_row_index("number").cast({"text": int}).drop("point").sort_by("text")
+numbered.write_parquet("sorted")
+data.join(data.select("n").sample(0.5, seed=1), on="n", how="semi").distinct("text").select("n").write_csv("joined")
+data.group_by("text").agg(total=("n", "sum"), kinds=("n", "count_distinct")).write_json("totals")
+has_pyarrow = "pyarrow" in sys.modules
+
+data.explode("items").unnest("point").write_parquet("flat")
+print(has_pyarrow, [child for program in children(os.getpid()) for child in children(program)])
+"""
+
+
+@pytest.mark.one_version
+@pytest.mark.skipif(sys.platform != "linux", reason="finds processes in /proc")
+def test_jobs_without_a_function_start_no_interpreter() -> None:
+    pq.write_table(pa.Table.from_pylist(ROWS), "in.parquet")
+    with script(WITHOUT_FUNCTIONS) as process:
+        output, _ = process.communicate()
+    assert output == "False []\n"
