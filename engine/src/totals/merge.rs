@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use super::partial::{self, COUNTED, Distinct, FAILURE, ROW, STATES, VALUE};
+use super::distinct::Bucket;
+use super::partial::{self, COUNTED, Distinct, FAILURE, ROW, STATES, VALUES};
 use super::states::{self, States};
 use super::{Order, Totals};
 use crate::app::{App, Bytes, Chunk, Emit, Format, Output, Shuffle, Values};
@@ -36,8 +37,8 @@ struct Gathered {
     states: Vec<u8>,
     /// The number of distinct values of each aggregate, as far as there are any.
     counts: Vec<u64>,
-    /// Set if the key is that of a distinct value.
-    value: Option<Distinct>,
+    /// Set if the key is that of a bucket of distinct values.
+    bucket: Option<(Distinct, Bucket)>,
 }
 
 impl Merge {
@@ -57,7 +58,7 @@ impl Merge {
         records::read(partials, |record| {
             let (key, partial) = prefixed::split(record)?;
             match partial {
-                [COUNTED, content @ ..] => counting.add(key, Distinct::read(content)?, out),
+                [COUNTED, content @ ..] => counting.add(key, Distinct::read(content)?.0, out),
                 _ => out.emit(key, partial),
             }
             Some(())
@@ -74,12 +75,13 @@ impl Merge {
             match *kind {
                 STATES if gathered.states.len() + content.len() > MAX_GROUP_BYTES => return Err(TOO_LARGE.into()),
                 STATES => prefixed::put(content, &mut gathered.states),
-                VALUE if !self.is_last => {
-                    gathered.value = Distinct::read(content);
-                    break;
+                VALUES if !self.is_last => {
+                    let (head, values) = Distinct::read(content).ok_or(DAMAGED)?;
+                    let (_, bucket) = gathered.bucket.get_or_insert_with(|| (head, Bucket::default()));
+                    bucket.add(values)?;
                 }
                 COUNTED if self.is_last => {
-                    let Distinct { aggregate, number } = Distinct::read(content).ok_or(DAMAGED)?;
+                    let (Distinct { aggregate, number }, _) = Distinct::read(content).ok_or(DAMAGED)?;
                     gathered.counts.resize(self.aggregates.len(), 0);
                     *gathered.counts.get_mut(aggregate as usize).ok_or(DAMAGED)? += u64::from(number);
                 }
@@ -92,10 +94,10 @@ impl Merge {
 
     /// Replaces `record` with the result of a key.
     fn merge(&self, key: &[u8], gathered: &Gathered, record: &mut Vec<u8>) -> Result<(), String> {
-        if let Some(Distinct { aggregate, number: group_key_len }) = gathered.value {
-            let group_key = key.get(..group_key_len as usize).ok_or(DAMAGED)?;
+        if let Some((head, bucket)) = &gathered.bucket {
+            let group_key = key.get(..head.number as usize).ok_or(DAMAGED)?;
             partial::begin(group_key, COUNTED, record);
-            Distinct { aggregate, number: 1 }.write(record);
+            Distinct { number: bucket.count()?, ..*head }.write(record);
             return Ok(());
         }
 

@@ -8,6 +8,7 @@
 //! bucket, and then to add up the counts.
 
 mod compare;
+mod distinct;
 mod exact;
 mod keys;
 mod merge;

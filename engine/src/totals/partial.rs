@@ -12,9 +12,9 @@ use crate::mem::prefixed;
 /// The content is the beginning of the result, up to its last key cell, with its length. The state of each aggregate
 /// follows.
 pub(super) const STATES: u8 = b'S';
-/// One value for `count_distinct`, which follows the group in the key. The content is a [`Distinct`], whose number is
-/// the length of the group's own key.
-pub(super) const VALUE: u8 = b'V';
+/// Values for `count_distinct`, whose bucket follows the group in the key. The content is a [`Distinct`], whose number
+/// is the length of the group's own key, and then each value with its length.
+pub(super) const VALUES: u8 = b'V';
 /// The content is a [`Distinct`] with a number of distinct values.
 pub(super) const COUNTED: u8 = b'C';
 /// The content is a message.
@@ -43,8 +43,10 @@ impl Distinct {
         out.extend_from_slice(&self.number.to_le_bytes());
     }
 
-    pub(super) fn read(content: &[u8]) -> Option<Self> {
-        let ([aggregate, number], []) = content.as_chunks() else { return None };
-        Some(Self { aggregate: u32::from_le_bytes(*aggregate), number: u32::from_le_bytes(*number) })
+    /// Also returns the bytes that follow it.
+    pub(super) fn read(content: &[u8]) -> Option<(Self, &[u8])> {
+        let (aggregate, rest) = content.split_first_chunk()?;
+        let (number, rest) = rest.split_first_chunk()?;
+        Some((Self { aggregate: u32::from_le_bytes(*aggregate), number: u32::from_le_bytes(*number) }, rest))
     }
 }

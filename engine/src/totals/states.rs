@@ -52,7 +52,7 @@ pub(super) trait States: Send + Sync {
     fn merge(&self, partials: &mut [&[u8]], is_last: bool, out: &mut Vec<u8>) -> Result<(), String>;
 }
 
-/// The states of an aggregate. `None` for [`Function::CountDistinct`], whose values are sorted instead.
+/// The states of an aggregate. `None` for [`Function::CountDistinct`], which keeps its values instead.
 pub(super) fn of(aggregate: &Aggregate, order: Order) -> Option<Box<dyn States>> {
     fn boxed<S: State>(adding: Adding) -> Option<Box<dyn States>> {
         Some(Box::new(ByGroup::<S> { states: Vec::new(), adding }))

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use super::distinct::Collected;
 use super::keys::Keys;
-use super::partial::{self, Distinct, STATES, VALUE};
+use super::partial::{self, STATES};
 use super::states::{self, States};
 use super::strings::Strings;
 use super::{Function, Order, Totals, put_ordered};
@@ -84,15 +85,14 @@ struct Groups {
 
 enum Kept {
     States(Box<dyn States>),
-    /// The pairs of a group's number and a value that were already written.
-    Seen(Box<Keys>),
+    Values(Collected),
 }
 
 impl Table {
     pub fn new(totals: Totals, order: Order) -> Self {
         let kept = totals.aggregates.iter().map(|aggregate| match states::of(aggregate, order) {
             Some(states) => Kept::States(states),
-            None => Kept::Seen(Box::new(Keys::new(order))),
+            None => Kept::Values(Collected::default()),
         });
         let groups = Groups {
             keys: Keys::new(order),
@@ -147,18 +147,18 @@ impl Table {
         for (index, aggregate) in self.totals.aggregates.iter().enumerate() {
             let Some(name) = &aggregate.column else {
                 let rows = Column::Ints(vec![1; columns.len()].into());
-                self.groups.add(index, &rows, None, &numbers, out)?;
+                self.groups.add(index, &rows, None, &numbers)?;
                 continue;
             };
 
             let takes_digits = matches!(aggregate.function, Function::Count | Function::Sum | Function::Mean);
             let added = if takes_digits && let Some((digits, scale)) = columns.digits(name) {
-                self.groups.add(index, &Column::Values(digits), Some(scale), &numbers, out)
+                self.groups.add(index, &Column::Values(digits), Some(scale), &numbers)
             } else {
                 if !cells.contains_key(name) {
                     cells.insert(name, columns.cells(name)?);
                 }
-                self.groups.add(index, &cells[name], None, &numbers, out)
+                self.groups.add(index, &cells[name], None, &numbers)
             };
             added.map_err(|reason| format!("in the column '{name}', {reason}"))?;
         }
@@ -183,15 +183,15 @@ impl Table {
             records::write(record, out);
         }
 
+        for (aggregate, kept) in (0..).zip(kept) {
+            match kept {
+                Kept::States(states) => states.clear(),
+                Kept::Values(values) => values.flush(aggregate, sort_keys, out),
+            }
+        }
         keys.clear();
         key_cells.clear();
         sort_keys.clear();
-        for kept in kept {
-            match kept {
-                Kept::States(states) => states.clear(),
-                Kept::Seen(seen) => seen.clear(),
-            }
-        }
     }
 }
 
@@ -214,46 +214,17 @@ impl Groups {
     }
 
     /// Adds cells to the aggregate with this index.
-    fn add(
-        &mut self,
-        index: usize,
-        cells: &Column<'_>,
-        scale: Option<u8>,
-        numbers: &[u32],
-        out: &mut Vec<u8>,
-    ) -> Result<(), String> {
-        let seen = match &mut self.kept[index] {
-            Kept::States(states) => return states.add(cells, scale, numbers, self.keys.len()),
-            Kept::Seen(seen) => seen,
-        };
-
-        let groups = Column::Ints(numbers.iter().copied().map(i64::from).collect());
-        let (_, new_rows) = seen.add(&[&groups, cells], numbers.len())?;
-
-        let aggregate = index as u32;
-        let mut key = Vec::new();
-        for row in new_rows {
-            let cell = cells.cell(row as usize);
-            if cell == Value::Null {
-                continue;
-            }
-
-            let group_key = self.sort_keys.get(numbers[row as usize] as usize);
-            group_key.clone_into(&mut key);
-            key.extend_from_slice(&aggregate.to_be_bytes());
-            put_ordered(&cell, self.order, &mut key)?;
-
-            partial::begin(&key, VALUE, &mut self.record);
-            Distinct { aggregate, number: group_key.len() as u32 }.write(&mut self.record);
-            records::write(&self.record, out);
+    fn add(&mut self, index: usize, cells: &Column<'_>, scale: Option<u8>, numbers: &[u32]) -> Result<(), String> {
+        match &mut self.kept[index] {
+            Kept::States(states) => states.add(cells, scale, numbers, self.keys.len()),
+            Kept::Values(values) => values.add(cells, numbers, self.order),
         }
-        Ok(())
     }
 
     fn bytes(&self) -> usize {
         let kept_bytes = self.kept.iter().map(|kept| match kept {
             Kept::States(states) => states.bytes(),
-            Kept::Seen(seen) => seen.bytes(),
+            Kept::Values(values) => values.bytes(),
         });
         self.keys.bytes() + self.key_cells.size() + self.sort_keys.size() + kept_bytes.sum::<usize>()
     }

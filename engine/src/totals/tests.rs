@@ -86,6 +86,20 @@ fn cells_that_cannot_be_added_are_an_error_wherever_they_meet() {
 }
 
 #[test]
+fn a_bucket_drops_repeats_while_it_grows() {
+    let mut values = Vec::new();
+    for n in 0..3000u32 {
+        crate::mem::prefixed::put(&n.to_le_bytes().repeat(50), &mut values);
+    }
+
+    let mut bucket = super::distinct::Bucket::default();
+    for _ in 0..9 {
+        bucket.add(&values).unwrap();
+    }
+    assert_eq!(bucket.count(), Ok(3000));
+}
+
+#[test]
 fn decimals_compare_by_their_value() {
     let ascending = ["-10.5", "-9.75", "-0.01", "0", "0.009", "0.01", "2", "10.0"].map(decimal);
     for (m, a) in ascending.iter().enumerate() {
