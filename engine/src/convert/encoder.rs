@@ -6,7 +6,7 @@
 
 use super::bounds::Bounds;
 use super::folders;
-use super::stored::{self, Ending};
+use super::stored::{Ending, FileRecords};
 use crate::codec::Compression;
 use crate::error::Message;
 use crate::row::columns::Columns;
@@ -24,7 +24,7 @@ pub struct Encoder {
     compress: Option<Compression>,
     partition_by: Vec<String>,
     /// The open Parquet file, and its number of rows. `columns` holds the merged columns of all files so far.
-    file: Option<(Writer<Vec<u8>>, u64)>,
+    file: Option<(Writer<FileRecords>, u64)>,
     columns: Columns,
     /// Number of files that the task may still begin.
     files_left: usize,
@@ -229,16 +229,17 @@ impl Encoder {
             }
 
             self.files_left -= 1;
-            let writer = Writer::new(layout, self.compress, Vec::new()).map_err(|e| e.to_string())?;
+            let writer = Writer::new(layout, self.compress, FileRecords::default()).map_err(|e| e.to_string())?;
             self.file = Some((writer, 0));
         }
 
         self.columns = columns;
         if let Some((file, rows)) = &mut self.file {
-            file.write(&fitted).map_err(|e| e.to_string())?;
+            file.destination().borrow_from(out);
+            let written = file.write(&fitted);
+            file.destination().give_back(out);
+            written.map_err(|e| e.to_string())?;
             *rows += batch.len() as u64;
-            let bytes = std::mem::take(file.destination());
-            stored::write_file(&bytes, out);
         }
         Ok(true)
     }
@@ -251,9 +252,10 @@ impl Encoder {
     }
 
     fn close(&mut self, out: &mut Vec<u8>) -> Result<(), String> {
-        if let Some((file, rows)) = self.file.take() {
-            let bytes = file.finish().map_err(|e| e.to_string())?;
-            stored::write_file(&bytes, out);
+        if let Some((mut file, rows)) = self.file.take() {
+            file.destination().borrow_from(out);
+            let mut records = file.finish().map_err(|e| e.to_string())?;
+            records.give_back(out);
             Ending { columns: self.columns.clone(), rows, compress: self.compress }.write(out);
         }
         Ok(())

@@ -1,6 +1,8 @@
 //! The records of the dataset that a conversion reads. The first byte of a record identifies its kind: a row, a batch,
 //! a piece of a Parquet file, or the end of such a file.
 
+use std::io::{self, Write};
+
 use super::trail::Trail;
 use crate::codec::Compression;
 use crate::format::records;
@@ -48,10 +50,31 @@ pub(super) fn after_file(mut bytes: &[u8]) -> &[u8] {
     bytes
 }
 
-/// Appends the next bytes of a Parquet file to `out`, as one or more records.
-pub(super) fn write_file(bytes: &[u8], out: &mut Vec<u8>) {
-    for piece in bytes.chunks(PIECE) {
-        records::write_fields([&[FILE], piece, &[], &[]], out);
+/// Stores the bytes of a Parquet file as records.
+#[derive(Default)]
+pub(super) struct FileRecords(Vec<u8>);
+
+impl FileRecords {
+    /// Takes over the records of `out`, so that the next ones are not copied. [`FileRecords::give_back`] must follow.
+    pub(super) fn borrow_from(&mut self, out: &mut Vec<u8>) {
+        out.append(&mut self.0);
+        std::mem::swap(out, &mut self.0);
+    }
+
+    pub(super) fn give_back(&mut self, out: &mut Vec<u8>) {
+        std::mem::swap(out, &mut self.0);
+    }
+}
+
+impl Write for FileRecords {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let piece = &bytes[..bytes.len().min(PIECE)];
+        records::write_fields([&[FILE], piece, &[], &[]], &mut self.0);
+        Ok(piece.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 
