@@ -3,9 +3,10 @@
 
 use super::partial::{self, Distinct, VALUES};
 use super::strings::Strings;
-use super::{Order, put_ordered};
+use super::{AHEAD, Order, put_ordered};
 use crate::format::records::{self, DAMAGED};
 use crate::mem::hash::stable_hash;
+use crate::mem::prefetch::prefetch;
 use crate::mem::prefixed;
 use crate::row::{Column, Value};
 
@@ -57,6 +58,7 @@ impl Collected {
         let bucket_of = |(rank, _): &(u64, usize)| rank >> (HASH_BITS - BUCKET_BITS);
         let mut key = Vec::new();
         let mut record = Vec::new();
+        let mut later_entries = self.entries.iter().skip(AHEAD);
         for entries in self.entries.chunk_by(|a, b| bucket_of(a) == bucket_of(b)) {
             let bucket = bucket_of(&entries[0]);
             let group_key = group_keys.get((bucket >> BUCKET_BITS) as usize);
@@ -67,6 +69,9 @@ impl Collected {
             partial::begin(&key, VALUES, &mut record);
             Distinct { aggregate, number: group_key.len() as u32 }.write(&mut record);
             for (_, offset) in entries {
+                if let Some((_, later)) = later_entries.next() {
+                    prefetch(values.as_ptr().addr() + later);
+                }
                 prefixed::put(value_at(*offset), &mut record);
             }
             records::write(&record, out);
