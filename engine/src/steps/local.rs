@@ -1,4 +1,4 @@
-//! Runs the steps of a job on this machine. Datasets that native code writes stay in a [`MemoryDataset`] as long as
+//! Runs the steps of a job on this machine. Datasets without side files stay in a [`MemoryDataset`] as long as
 //! they fit. Other datasets are files in a temporary folder. These files are never synced, so they stay in the page
 //! cache as long as it has room.
 

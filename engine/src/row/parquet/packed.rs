@@ -252,8 +252,8 @@ impl Batch {
         for (field, array) in self.fields_and_arrays() {
             if packed_categories(field, array).is_some_and(|categories| !fit_description(&categories)) {
                 return Err(format!(
-                    "column {} has more than {} KiB of ordered categories, whose order a shuffle cannot keep; cast it \
-                     to str, or drop it",
+                    "column {} has more than {} KiB of ordered categories, whose order limit and repartition cannot \
+                     keep; cast it to str, or drop it",
                     field.name(),
                     MAX_CATEGORIES >> 10
                 ));
