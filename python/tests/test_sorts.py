@@ -59,7 +59,7 @@ def test_a_part_may_exceed_the_memory() -> None:
     with gm.local(memory="16MiB", threads=2):
         rows = read().sort_by("skewed")
         assert_same(rows.to_arrow(), table.sort_by("skewed"))
-    assert [records for _, records in rows.profile.records[:2]] == [ROWS, ROWS]
+    assert [records for _, records in rows.profile.records] == [ROWS, ROWS]
 
 
 @pytest.mark.slow

@@ -15,7 +15,7 @@ use super::job::{Reduces, RunnerJob};
 use super::mapped::Mapped;
 use super::splits::Splits;
 use super::text::{Fields, PairSeparator, Shape, Text, lines, whole_lines};
-use super::{Attempt, Counters, SplitOf, Stage};
+use super::{Attempt, Counters, SplitOf, Stage, frames};
 use crate::error::{Error, Message, excerpt};
 use crate::format::chunk::Format;
 use crate::format::records;
@@ -467,6 +467,11 @@ impl<'c> UserCodeRun<'c> {
         written_by: Option<Stage>,
         mut take: impl FnMut(&[u8]) -> Result<(), Error>,
     ) -> Result<u64, Error> {
+        if self.job.writes_frames {
+            written.blocks(take)?;
+            return Ok(frames::count_records(written)?);
+        }
+
         let mut formatted = Vec::new();
         let mut count = 0;
         if self.job.writes_records {

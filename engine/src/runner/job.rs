@@ -85,6 +85,8 @@ pub struct RunnerJob {
     pub skips_damage: bool,
     /// The code writes the output as [`records`], not as lines. Only for [`Shape::Packed`].
     pub writes_records: bool,
+    /// The code writes the output as [`frames`](super::frames), whatever `writes_records` says.
+    pub writes_frames: bool,
     /// With `writes_records`: set if a record may hold several rows, so that reports count those.
     pub rows_of_record: Option<records::RowsOf>,
     /// The columns of Parquet inputs to read; all if empty.
@@ -150,6 +152,7 @@ impl RunnerJob {
             opens_files: false,
             skips_damage: true,
             writes_records: false,
+            writes_frames: false,
             rows_of_record: None,
             columns: Vec::new(),
             scan: Scan::default(),

@@ -28,6 +28,7 @@ mod code;
 mod concat;
 mod division;
 mod exchange;
+pub mod frames;
 mod job;
 mod keys;
 mod mapped;

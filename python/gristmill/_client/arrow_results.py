@@ -20,9 +20,9 @@ if TYPE_CHECKING:
     import pandas as pd
     import pyarrow as pa
 
-# The header of a frame (length and kind), and the alignment of frames in bytes. See
-# runners/src/python/output/outlet.rs.
-HEAD = struct.Struct("<Qc")
+# The header of a frame (length, records and kind), and the alignment of frames in bytes. See
+# engine/src/runner/frames.rs.
+HEAD = struct.Struct("<QQc")
 ALIGNMENT = 64
 # The kind of a frame with alternating keys and values. All other frames have an Arrow batch.
 PAIRS_FRAME = b"W"
@@ -50,7 +50,7 @@ class Results:
                 offset = 0
 
             while offset < part.size:
-                length, kind = HEAD.unpack_from(part, offset)
+                length, _, kind = HEAD.unpack_from(part, offset)
                 content = part.slice(offset + ALIGNMENT, length)
                 padding = -length % ALIGNMENT
                 offset += ALIGNMENT + length + padding

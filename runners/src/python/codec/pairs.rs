@@ -26,6 +26,12 @@ pub(crate) fn each(list: &[u8], mut visit: impl FnMut(&[u8], usize) -> Option<()
     if reader.is_empty() { Some(()) } else { None }
 }
 
+/// The number of pairs in such a list.
+pub(crate) fn count(list: &[u8]) -> Option<usize> {
+    let items = Reader(list.strip_prefix(&[mark::LIST])?).len()?;
+    Some(items / 2)
+}
+
 /// The keys and values of such a list, without its header.
 pub(crate) fn items(list: &[u8]) -> Option<&[u8]> {
     let mut reader = Reader(list.strip_prefix(&[mark::LIST])?);

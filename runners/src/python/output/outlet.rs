@@ -7,7 +7,7 @@ use gristmill_engine::error::{Advice, Message};
 use gristmill_engine::format::records;
 use gristmill_engine::order::{Items, KeyedWriter, Ties};
 use gristmill_engine::row::{Batch, Column, Value};
-use gristmill_engine::runner::{Counters, FileEnd};
+use gristmill_engine::runner::{Counters, FileEnd, frames};
 use gristmill_engine::stats::counters::COUNTED_RECORDS;
 use gristmill_engine::steps::Join;
 use gristmill_engine::totals::Table;
@@ -22,8 +22,6 @@ use crate::python::codec::marshal::{Reader, begin, mark};
 use crate::python::codec::{key, pairs, tags};
 use crate::python::plan::{Descends, Doubts, End, Needed, SortKeys};
 
-/// Alignment in bytes of each [`End::Stream`] frame and of its content, as Arrow recommends.
-const ALIGNMENT: usize = 64;
 /// Overhead in bytes of each row of a batch in a join's lookup table, in addition to its cells.
 const ROW_BYTES: usize = 48;
 /// The kinds of [`End::Stream`] frames.
@@ -455,10 +453,8 @@ impl Outlet {
     pub(crate) fn pairs(&mut self, list: &[u8], out: &mut Vec<u8>) -> Result<(), Message> {
         self.keyed.flush(out)?;
         let written = match self.end {
-            End::Stream => write_stream_frame(PAIRS_FRAME, out, |out| {
-                out.extend_from_slice(list);
-                Some(())
-            }),
+            End::Stream => pairs::count(list)
+                .map(|count| frames::write(PAIRS_FRAME, count, out, |out| out.extend_from_slice(list))),
             End::Shuffle(_) => pairs::each(list, |pair, key_len| {
                 self.value(&pair[key_len..], out);
                 Some(())
@@ -546,19 +542,7 @@ fn select_fields<'v>(row: &Value<'v>, names: &'v [String]) -> Value<'v> {
 }
 
 fn write_arrow_frame(batch: &Batch, out: &mut Vec<u8>) -> Result<(), Message> {
-    Ok(write_stream_frame(ARROW_FRAME, out, |out| batch.write_arrow(out))?)
-}
-
-/// Appends a frame of [`End::Stream`]: the length of its content in 64 bits, its kind, and the content.
-fn write_stream_frame<T>(kind: u8, out: &mut Vec<u8>, content: impl FnOnce(&mut Vec<u8>) -> T) -> T {
-    let start = out.len();
-    out.resize(start + ALIGNMENT, 0);
-    let result = content(out);
-    let len = out.len() - start - ALIGNMENT;
-    out[start..][..8].copy_from_slice(&(len as u64).to_le_bytes());
-    out[start + 8] = kind;
-    out.resize(start + ALIGNMENT + len.next_multiple_of(ALIGNMENT), 0);
-    result
+    Ok(frames::write(ARROW_FRAME, batch.len(), out, |out| batch.write_arrow(out))?)
 }
 
 /// The output function of SplitMix64 (Steele, Lea and Flood, OOPSLA 2014). Never change it: the same seed must always

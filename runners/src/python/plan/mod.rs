@@ -305,7 +305,9 @@ impl Plan {
         }
 
         let writing_stage = if pass.work.shuffles() { Stage::Reduce } else { Stage::Map };
-        if self.route(pass, writing_stage).is_some_and(|route| route.end.may_have_blocks()) {
+        let end = self.route(pass, writing_stage).map(|route| &route.end);
+        job.writes_frames = end == Some(&End::Stream);
+        if end.is_some_and(End::may_have_blocks) {
             job.rows_of_record = Some(Block::rows_of_record);
         }
 
