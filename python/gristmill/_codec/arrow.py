@@ -72,8 +72,10 @@ def without_views(type_: pa.DataType) -> pa.DataType:
 def name_of(type_: pa.DataType) -> str:
     if hasattr(type_, "storage_type"):
         return "extension"
+    return without_parameters(str(type_))
 
-    name = str(type_)
+
+def without_parameters(name: str) -> str:
     for bracket in "<[(":
         name = name.partition(bracket)[0]
     return name.rstrip("0123456789")

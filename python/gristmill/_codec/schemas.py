@@ -80,6 +80,14 @@ def column_of_alias(alias: str, origin: int) -> Column:
     return Column(((ALIAS + alias.encode(), ""),), origin)
 
 
+def name_of_alias(field: StoredField) -> str:
+    """What `arrow.name_of` calls its type. Empty unless the field has an alias."""
+    stream, _ = field
+    if not stream.startswith(ALIAS):
+        return ""
+    return arrow.without_parameters(stream[len(ALIAS) :].decode())
+
+
 def described(columns: Columns) -> dict[str, Any]:
     """The types that are known, as the JSON of `Types` in engine/src/row/stored_field.rs."""
     fields = {}

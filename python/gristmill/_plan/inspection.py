@@ -14,7 +14,7 @@ from itertools import chain
 from typing import Any, Dict, NamedTuple, Sequence, Tuple
 
 from gristmill._client.errors import DataError
-from gristmill._codec import arrow
+from gristmill._codec import arrow, schemas
 from gristmill._codec.key_kinds import ARROW_KINDS, kind_of_type
 from gristmill._codec.readings import Reading
 from gristmill._codec.schemas import Column
@@ -76,7 +76,7 @@ class Inspector:
     def plain_type_names(self, column: Column) -> list[str] | None:
         """The names of its types, if these tell all about them."""
         known = self.prober.type_names if self.prober else {}
-        names = [known.get(field, "") for field in column.fields]
+        names = [known.get(field) or schemas.name_of_alias(field) for field in column.fields]
         return names if all(names) else None
 
     def known_kinds(self, origin: Origin, depth: Depth = Depth.SAMPLE) -> set[str] | None:
