@@ -93,6 +93,25 @@ def test_a_row_may_have_many_matches_and_feed_any_step(how: str) -> None:
     assert data.map_batches(same, format="pyarrow").union(data).map(lambda row: row["b"]).sum() == 6 * sum(range(30_000))
 
 
+@pytest.mark.one_version
+@pytest.mark.parametrize("how", ["inner", "left", "semi", "anti"])
+def test_files_beside_a_small_side_give_what_a_stored_side_gives(place: str, how: str) -> None:
+    # The rows of one batch have more matches than a task writes at once.
+    left = pa.table({"key": [n % 3 if n % 7 else None for n in range(300)], "n": range(300), "day": [n // 100 for n in range(300)]})
+    right = gm.from_list(pa.table({"key": [0, 1] * 150, "text": [f"{n:0200}" for n in range(300)]}))
+    pq.write_to_dataset(left, f"{place}/left", partition_cols=["day"])
+
+    def joined(rows: Any) -> Any:
+        return rows.left_join(right, "key") if how == "left" else rows.join(right, "key", how=how)
+
+    wanted = joined(gm.from_list(left)).to_arrow()
+    found = joined(gm.read_parquet(f"{place}/left"))
+    order = [(name, "ascending") for name in wanted.column_names]
+    table = found.to_arrow()
+    assert table.sort_by(order).equals(wanted.sort_by(order))
+    assert found.map(lambda row: row["n"]).take(400) == table["n"][:400].to_pylist()
+
+
 def test_a_side_without_a_match_keeps_its_metadata() -> None:
     data, ids = gm.from_list(pa.table({"id": [1], "a": [2]}, metadata={"geo": "{}"})), gm.from_list(pa.table({"id": [9]}))
     assert [join(data, "id").to_arrow().schema.metadata for join in (ids.join, ids.left_join)] == [{b"geo": b"{}"}] * 2
