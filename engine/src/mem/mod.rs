@@ -10,5 +10,6 @@ pub mod limit;
 pub mod multimap;
 pub(crate) mod pages;
 pub(crate) mod prefetch;
+pub(crate) mod prefix;
 pub(crate) mod prefixed;
 pub(crate) mod sigbus;

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use super::held::Held;
-use crate::sort::radix::{Prefixed, Sorter, prefix_of};
+use crate::mem::prefix::prefix_of;
+use crate::sort::radix::{Prefixed, Sorter};
 
 /// A reference to a row: the index of its block, its index there, and eight bytes of its key for the radix sort.
 #[derive(Clone, Copy)]

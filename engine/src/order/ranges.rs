@@ -7,8 +7,8 @@ use crate::error::Error;
 use crate::format::records;
 use crate::input::sample::{Extent, Records};
 use crate::input::source::InputSource;
+use crate::mem::prefix::prefix_of;
 use crate::row::Batch;
-use crate::sort::radix::prefix_of;
 
 /// The places that are sampled for each part, and the bounds on their total.
 const PLACES_PER_PART: usize = 4;

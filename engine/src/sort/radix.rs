@@ -3,7 +3,7 @@
 
 use std::hint::select_unpredictable;
 
-use crate::mem::hash::pack;
+use crate::mem::prefix::prefix_of;
 
 /// An entry that holds eight bytes of its key.
 pub(crate) trait Prefixed {
@@ -200,18 +200,6 @@ fn break_ties<E: Prefixed + Copy, K: Fn(&E) -> *const [u8]>(ties: &mut [E], key:
         e.set_prefix(prefix_of(&key_of(e)[compared..]));
     }
     sort_from(longer, key, compared, round);
-}
-
-/// The first eight bytes of a key, as a number with the same sort order.
-#[inline(always)]
-pub(crate) fn prefix_of(key: &[u8]) -> u64 {
-    match key.first_chunk::<8>() {
-        Some(first) => u64::from_be_bytes(*first),
-        None => {
-            let [padded, _] = pack(key);
-            padded.swap_bytes()
-        }
-    }
 }
 
 #[cfg(test)]

@@ -6,8 +6,8 @@
 //! is still correct.
 
 use super::buckets::Buckets;
-use super::radix::prefix_of;
 use crate::mem::hash::{INLINE, pack};
+use crate::mem::prefix::prefix_of;
 
 /// Longest common prefix of keys that is skipped, in bytes.
 const LONGEST_COMMON: usize = 256;

@@ -13,8 +13,9 @@ use super::segment::{self, merged};
 use crate::error::Error;
 use crate::knob;
 use crate::mem::prefetch::{TOUCHED, touch_starts};
+use crate::mem::prefix::prefix_of;
 use crate::mem::prefixed;
-use crate::sort::radix::{Prefixed, Sorter, prefix_of};
+use crate::sort::radix::{Prefixed, Sorter};
 
 /// Maximum size of a segment that is batched, in bytes. A merge would hold such a segment entirely in memory anyway.
 const SMALL: u64 = 64 << 10;

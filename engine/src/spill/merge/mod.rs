@@ -7,7 +7,7 @@
 use std::cmp::Ordering;
 use std::hint::select_unpredictable;
 
-use crate::sort::radix::prefix_of;
+use crate::mem::prefix::prefix_of;
 
 #[cfg(test)]
 mod tests;

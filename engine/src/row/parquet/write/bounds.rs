@@ -6,7 +6,7 @@ use parquet::basic::Type as Physical;
 use parquet::data_type::ByteArray;
 use parquet::file::statistics::{Statistics, ValueStatistics};
 
-use crate::sort::radix::prefix_of;
+use crate::mem::prefix::prefix_of;
 
 /// A longer text is shortened to this many bytes.
 const MAX_BYTES: usize = 64;
