@@ -31,7 +31,7 @@ def totals(values: list[Any]) -> tuple[int, dict[str, int]]:
     counts: dict[str, int] = {}
     for _, templates, untyped, _ in values:
         found = [(f"{name}: untyped", rows) for name, rows in untyped]
-        for stream, field_rows in templates:
+        for stream, field_rows, _ in templates:
             schema = pa.ipc.open_stream(stream).schema
             found += [(f"{field.name}: {field.type}", rows) for field, (_, rows) in zip(schema, field_rows) if rows]
         for column, rows in found:
