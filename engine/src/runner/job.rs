@@ -113,7 +113,7 @@ pub struct RunnerJob {
     /// Derive the size of map tasks only from the size of the input, with a minimum of 1 MiB, so that `run` and
     /// `submit` cut the input at the same offsets.
     pub has_even_tasks: bool,
-    /// On one machine, give each thread one map task as far as their size permits. That suits quick mappers that combine
+    /// Give each thread or slot one map task as far as their size permits. That suits quick mappers that combine
     /// their output, if the job's result does not depend on how much they combine.
     pub prefers_large_tasks: bool,
     /// Cut the map tasks from the concatenated inputs, so that they do not depend on how those are divided into parts.
@@ -527,7 +527,13 @@ impl Tasks for RunnerJob {
         self.check(options)?;
         let total = objects.iter().map(|object| object.len).sum();
         let parts = if self.reduces == Reduces::None { 0 } else { self.parts(options, total) };
-        let target = if self.orders_ties(total) { ties::MAX_BYTES } else { self.task_bytes(total, target) };
+        let target = if self.orders_ties(total) {
+            ties::MAX_BYTES
+        } else if self.prefers_large_tasks {
+            self.task_bytes(total, target).max(target)
+        } else {
+            self.task_bytes(total, target)
+        };
         let mut plan =
             plan::plan_splits(objects, self.format(options), parts, self.division.combines, options, target)?;
 
@@ -547,6 +553,10 @@ impl Tasks for RunnerJob {
 
     fn sharing(&self) -> Option<&dyn Sharing> {
         self.runner.sharing()
+    }
+
+    fn folds_to_few_keys(&self) -> bool {
+        self.prefers_large_tasks
     }
 
     fn lines_per_task(&self) -> Option<u64> {
