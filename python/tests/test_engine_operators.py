@@ -72,6 +72,7 @@ numbered = data.with_row_index("number").cast({"text": int}).drop("point").sort_
 numbered.write_parquet("sorted")
 data.join(data.select("n").sample(0.5, seed=1), on="n", how="semi").distinct("text").select("n").write_csv("joined")
 data.group_by("text").agg(total=("n", "sum"), kinds=("n", "count_distinct")).write_json("totals")
+gm.read_parquet("large.parquet").with_row_index("number").cast({"n": float}).write_parquet("one row group")
 has_pyarrow = "pyarrow" in sys.modules
 
 data.explode("items").unnest("point").write_parquet("flat")
@@ -83,6 +84,8 @@ print(has_pyarrow, [child for program in children(os.getpid()) for child in chil
 @pytest.mark.skipif(sys.platform != "linux", reason="finds processes in /proc")
 def test_jobs_without_a_function_start_no_interpreter() -> None:
     pq.write_table(pa.Table.from_pylist(ROWS), "in.parquet")
+    # Only one of its tasks gets rows.
+    pq.write_table(pa.table({"n": range(400_000)}), "large.parquet", compression="none")
     with script(WITHOUT_FUNCTIONS) as process:
         output, _ = process.communicate()
     assert output == "False []\n"

@@ -34,10 +34,13 @@ pub enum Operator {
     Fill {
         names: Vec<String>,
     },
-    /// Declines a batch unless it has these columns in this order, and some of them with these types.
+    /// Declines a batch unless it has these columns in this order, and some of them with these types. A task without
+    /// batches gives the columns with the types of `template`.
     Expect {
         names: Vec<String>,
         types: Types,
+        #[serde(default)]
+        template: Types,
     },
     /// Gives a row for each item of these lists, which are read side by side.
     Explode {
@@ -124,6 +127,18 @@ impl Chain {
         self.stages.iter().map(|stage| stage.rows).collect()
     }
 
+    /// Call it after the last batch. If none came, returns an empty one with the expected columns, if these are known.
+    pub fn finish(&mut self) -> Option<Batch> {
+        let Operator::Expect { names, template, .. } = &self.stages.last()?.operator else { return None };
+        if self.has_rows_or_columns {
+            return None;
+        }
+
+        let empty = Batch::of_types(names, &template.0)?;
+        self.has_rows_or_columns = true;
+        Some(empty)
+    }
+
     /// Whether the task may end. It may not if columns are expected but none came, or if rows were miscounted.
     pub fn is_complete(&self) -> bool {
         self.stages.iter().all(|stage| match &stage.operator {
@@ -195,7 +210,7 @@ impl Stage {
                 is_complete.then(|| rearrange(batch, |name| Some(names.get(name).map_or(name, String::as_str))))?
             }
             Operator::Fill { names } => fill(batch, names),
-            Operator::Expect { names, types } => is_expected(batch, names, types).then(|| batch.clone()),
+            Operator::Expect { names, types, .. } => is_expected(batch, names, types).then(|| batch.clone()),
             Operator::Explode { names, keeps_empty } => {
                 let (batch, is_last) = batch.explode(names, *keeps_empty, start)?;
                 return Some(Piece { batch, is_last });

@@ -130,7 +130,11 @@ class Conform(Operator):
     def in_engine(self) -> EngineOperator | None:
         if any(column.may_be_absent or len(column.fields) > 1 for column in self.columns.values()):
             return None
-        return {"expect": {"names": list(self.columns), "types": schemas.described(self.declared)}}
+
+        certain = {name: column for name, column in self.columns.items() if not column.is_padded}
+        types = schemas.described(self.declared)
+        template = schemas.described(certain)
+        return {"expect": {"names": list(self.columns), "types": types, "template": template}}
 
     def skip(self, rows: int) -> None:
         self.has_written = rows > 0

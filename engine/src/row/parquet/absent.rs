@@ -77,6 +77,10 @@ impl Batch {
         None
     }
 
+    pub(crate) fn of_types(_: &[String], _: &BTreeMap<String, StoredField>) -> Option<Self> {
+        None
+    }
+
     pub(crate) fn of_derived_types(_: &BTreeMap<&str, (&StoredField, Derived)>) -> Option<Self> {
         None
     }

@@ -76,9 +76,14 @@ impl Batch {
         let fields: Vec<_> = columns.iter().filter_map(field_of).collect();
         Some(Self::new(RecordBatch::new_empty(Schema::new(fields).into())))
     }
-}
 
-impl Batch {
+    /// An empty batch with these columns. `None` unless each has a type.
+    pub(crate) fn of_types(names: &[String], types: &BTreeMap<String, StoredField>) -> Option<Self> {
+        let field_of = |name: &String| Some(types.get(name)?.field()?.with_name(name));
+        let fields: Vec<_> = names.iter().map(field_of).collect::<Option<_>>()?;
+        Some(Self::new(RecordBatch::new_empty(Schema::new(fields).into())))
+    }
+
     /// For each column, what `name_of` in `_codec/arrow.py` calls its type. Empty if the type has children, categories,
     /// a zone or metadata, which only pyarrow can tell a plan.
     pub fn plain_type_names(&self) -> Vec<&'static str> {

@@ -317,7 +317,7 @@ impl Feeder {
             Kind::Csv(_) | Kind::Frames => {}
         }
 
-        self.router.end_operators();
+        self.router.end_operators(out)?;
         self.end();
         Ok(true)
     }

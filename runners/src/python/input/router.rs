@@ -66,11 +66,17 @@ impl Router {
         self.has_fed = true;
     }
 
-    /// Leaves the end of the task to the interpreter if the operators cannot end it.
-    pub(crate) fn end_operators(&mut self) {
-        if self.operators.as_ref().is_some_and(|operators| !operators.is_complete()) {
-            self.end_bypass();
+    /// Ends the operators, or leaves that to the interpreter if they cannot end the task.
+    pub(crate) fn end_operators(&mut self, out: &mut Vec<u8>) -> Result<(), Message> {
+        let Some(operators) = &mut self.operators else { return Ok(()) };
+        let columns = if self.has_fed { None } else { operators.finish() };
+        let is_complete = operators.is_complete();
+        match columns {
+            Some(columns) if is_complete && self.outlet.accepts(&columns) => return self.outlet.batch(&columns, out),
+            None if is_complete => {}
+            _ => self.end_bypass(),
         }
+        Ok(())
     }
 
     /// Whether all kinds of records may go straight to the outlet.
