@@ -34,6 +34,12 @@ def test_a_table_gives_what_its_dictionaries_give(place: str, name: str) -> None
 
 
 @pytest.mark.one_version
+def test_a_missing_struct_may_have_a_field_without_values() -> None:
+    table = pa.table({"point": [{"x": 1, "y": None}, None]})
+    assert gm.from_list(table, parts=1).unnest("point").to_arrow().to_pydict() == {"x": [1, None], "y": [None, None]}
+
+
+@pytest.mark.one_version
 def test_an_interpreter_continues_where_the_engine_has_stopped() -> None:
     # One task reads all files. The engine cannot cast the text of the second.
     os.mkdir("in")

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use arrow_array::cast::AsArray as _;
-use arrow_array::{Array, ArrayRef, UInt32Array, UInt64Array, new_empty_array};
+use arrow_array::{Array, ArrayRef, BooleanArray, UInt32Array, UInt64Array, new_empty_array};
 use arrow_buffer::ArrowNativeType;
 use arrow_schema::{ArrowError, DataType, Field, FieldRef, Schema};
+use arrow_select::nullif::nullif;
 use arrow_select::take::take;
 
 use super::batch::{assembled, guarded};
@@ -180,8 +181,15 @@ impl Batch {
                 return None;
             }
 
-            let (children, arrays) = array.as_struct_opt()?.flatten();
-            for (child, cells) in children.iter().zip(arrays) {
+            let structs = array.as_struct_opt()?;
+            for (child, cells) in structs.fields().iter().zip(structs.columns()) {
+                let cells = match structs.nulls() {
+                    Some(nulls) if *cells.data_type() != DataType::Null => {
+                        let is_missing = BooleanArray::new(!nulls.inner(), None);
+                        guarded(|| nullif(cells, &is_missing)).ok()?
+                    }
+                    _ => cells.clone(),
+                };
                 let name = match separator {
                     Some(separator) => [field.name(), separator, child.name()].concat(),
                     None => child.name().clone(),
