@@ -43,7 +43,7 @@ def test_a_missing_struct_may_have_a_field_without_values() -> None:
 def test_an_interpreter_continues_where_the_engine_has_stopped() -> None:
     # One task reads all files. The engine cannot cast the text of the second.
     os.mkdir("in")
-    texts = [["1"] * 50, ["2.0"] * 50, ["3"] * 50]
+    texts = [["1"] * 50, ["2e0"] * 50, ["3"] * 50]
     for number, column in enumerate(texts):
         pq.write_table(pa.table({"text": column}), f"in/{number}.parquet")
 

@@ -1,10 +1,12 @@
 //! Converts single cells for `cast`.
 //!
-//! `_codec/conversions.py` does the same for Python's values, and also knows time zones, decimals and rare spellings.
+//! `_codec/conversions.py` does the same for Python's values, and also knows time zones and rare spellings.
 
 use std::io::Write as _;
 
 use super::{DAY, Value, iso, start_of};
+
+const DATE_LEN: usize = "0000-00-00".len();
 
 /// Why a cell was not converted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,17 +32,47 @@ pub(super) fn to_integer(cell: &Value<'_>) -> Result<i128, Miss> {
         Value::Bool(flag) => Ok((*flag).into()),
         Value::Float(x) if x.is_finite() => Ok(x.round_ties_even() as i128),
         Value::Float(_) => Err(Miss::Unfit),
-        Value::Text(text) => parse_integer(stripped(text)?),
+        Value::Decimal(digits) => parse_scaled(digits, 0),
+        Value::Text(text) => {
+            let text = stripped(text)?;
+            text.parse::<i64>().map(i128::from).or_else(|_| parse_scaled(text, 0))
+        }
         _ => Err(Miss::Unknown),
     }
 }
 
-fn parse_integer(text: &str) -> Result<i128, Miss> {
-    if let Ok(n) = text.parse::<i64>() {
-        return Ok(n.into());
+/// A number times ten to the power of `scale`, rounded to an integer. Halves go away from zero.
+fn parse_scaled(text: &str, scale: usize) -> Result<i128, Miss> {
+    let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
+    let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
+    if !has_digit(text) {
+        return Err(Miss::Unfit);
     }
-    let is_other_number = text.parse::<f64>().is_ok() && has_digit(text);
-    Err(if is_other_number { Miss::Unknown } else { Miss::Unfit })
+    if !whole.bytes().chain(fraction.bytes()).all(|byte| byte.is_ascii_digit()) {
+        let has_exponent = text.parse::<f64>().is_ok();
+        return Err(if has_exponent { Miss::Unknown } else { Miss::Unfit });
+    }
+
+    let kept_fraction = fraction.bytes().chain(std::iter::repeat(b'0')).take(scale);
+    let append = |number: i128, digit: u8| number.checked_mul(10)?.checked_add((digit - b'0').into());
+    let truncated = whole.bytes().chain(kept_fraction).try_fold(0, append).ok_or(Miss::Unfit)?;
+    let rounds_up = fraction.as_bytes().get(scale).is_some_and(|digit| *digit >= b'5');
+    let magnitude = truncated.checked_add(rounds_up.into()).ok_or(Miss::Unfit)?;
+    Ok(if text.starts_with('-') { -magnitude } else { magnitude })
+}
+
+/// The digits of a decimal with this scale. A float counts as its shortest text. For `is_narrow_float`, see
+/// [`append_text`].
+pub(super) fn to_decimal(cell: &Value<'_>, is_narrow_float: bool, scale: usize) -> Result<i128, Miss> {
+    match cell {
+        Value::Bool(flag) => parse_scaled(if *flag { "1" } else { "0" }, scale),
+        Value::Int(n) => parse_scaled(itoa::Buffer::new().format(*n), scale),
+        Value::Float(x) if is_narrow_float => parse_scaled(zmij::Buffer::new().format(*x as f32), scale),
+        Value::Float(x) => parse_scaled(zmij::Buffer::new().format(*x), scale),
+        Value::Decimal(digits) => parse_scaled(digits, scale),
+        Value::Text(text) => parse_scaled(stripped(text)?, scale),
+        _ => Err(Miss::Unknown),
+    }
 }
 
 fn has_digit(text: &str) -> bool {
@@ -78,6 +110,7 @@ pub(super) fn to_bool(cell: &Value<'_>) -> Result<bool, Miss> {
         Value::Bool(flag) => Ok(*flag),
         Value::Int(n) => Ok(*n != 0),
         Value::Float(x) => Ok(*x != 0.0),
+        Value::Decimal(digits) => Ok(digits.bytes().any(|byte| matches!(byte, b'1'..=b'9'))),
         Value::Text(text) => match stripped(text)?.to_ascii_lowercase().as_str() {
             "true" | "t" | "yes" | "y" | "1" => Ok(true),
             "false" | "f" | "no" | "n" | "0" => Ok(false),
@@ -102,6 +135,15 @@ pub(super) fn append_text(cell: &Value<'_>, is_narrow_float: bool, out: &mut Vec
             append_float(zmij::Buffer::new().format(*x as f32).parse().map_err(|_| Miss::Unknown)?, out)
         }
         Value::Float(x) => append_float(*x, out),
+        // Zero with a negative scale has several digits here, and one in Python.
+        Value::Decimal(digits) if !digits.starts_with("00") => out.extend_from_slice(digits.as_bytes()),
+        Value::Date(_) => cell.plain(out).map_err(|_| Miss::Unknown)?,
+        Value::Time(nanos) if nanos % 1000 == 0 => cell.plain(out).map_err(|_| Miss::Unknown)?,
+        Value::DateTime(nanos) | Value::Instant(nanos) if nanos % 1000 == 0 => {
+            let separator = out.len() + DATE_LEN;
+            cell.plain(out).map_err(|_| Miss::Unknown)?;
+            out[separator] = b' ';
+        }
         _ => return Err(Miss::Unknown),
     }
     Ok(())
@@ -131,7 +173,6 @@ pub(super) fn to_bytes<'c>(cell: &'c Value<'_>) -> Result<&'c [u8], Miss> {
 /// The nanoseconds since 1970 of a text such as `2026-03-01`, `2026-03-01 10:00:00` or `2026-03-01T10:00:00.5Z`.
 fn parse_moment(text: &[u8]) -> Result<i128, Miss> {
     const SHAPE: &[u8] = b"0000-00-00T00:00:00.000000";
-    const DATE_LEN: usize = "0000-00-00".len();
     const SECONDS_LEN: usize = "0000-00-00T00:00:00".len();
 
     let local = if text.len() > DATE_LEN { text.strip_suffix(b"Z").unwrap_or(text) } else { text };

@@ -10,6 +10,7 @@ use arrow_buffer::{ArrowNativeType as _, NullBufferBuilder, OffsetBuffer};
 use arrow_schema::{DataType, Field, FieldRef, TimeUnit};
 
 use super::batch::guarded;
+use super::dictionary::encoded;
 use super::{Batch, NULLABLE, values};
 use crate::row::casts::{self, Miss};
 use crate::row::{Column, DAY, SECOND, StoredField, Value};
@@ -51,6 +52,9 @@ fn cast_column(field: &Field, array: &ArrayRef, to: &DataType, is_strict: bool) 
     match (array.data_type(), to) {
         (from, _) if from == to && is_plain => Some(array.clone()),
         _ if array.logical_null_count() == array.len() => Some(new_null_array(to, array.len())),
+        (_, DataType::Dictionary(index, values)) => {
+            encoded(&cast_column(field, array, values, is_strict)?, index, None).ok()
+        }
         (_, DataType::List(item)) if is_plain => cast_lists::<i32>(array, item, is_strict),
         (_, DataType::LargeList(item)) if is_plain => cast_lists::<i64>(array, item, is_strict),
         (from, _) if from.is_nested() => None,
@@ -112,6 +116,14 @@ impl Cast<'_> {
             }
             DataType::Float64 => self.primitives::<Float64Type>(to, casts::to_float),
             DataType::Float32 => self.primitives::<Float32Type>(to, casts::to_narrow_float),
+            DataType::Decimal128(precision, scale) => {
+                let scale = usize::try_from(*scale).ok()?;
+                let limit = 10u128.checked_pow((*precision).into())?;
+                self.primitives::<Decimal128Type>(to, |cell| {
+                    let digits = casts::to_decimal(cell, self.is_narrow_float, scale)?;
+                    if digits.unsigned_abs() < limit { Ok(digits) } else { Err(Miss::Unfit) }
+                })
+            }
             DataType::Utf8 => Some(Arc::new(StringArray::try_from_binary(self.texts()?).ok()?)),
             DataType::LargeUtf8 => Some(Arc::new(LargeStringArray::try_from_binary(self.texts()?).ok()?)),
             DataType::Binary => self.bytes::<i32>(),

@@ -184,11 +184,11 @@ impl Batch {
             let structs = array.as_struct_opt()?;
             for (child, cells) in structs.fields().iter().zip(structs.columns()) {
                 let cells = match structs.nulls() {
-                    Some(nulls) if *cells.data_type() != DataType::Null => {
+                    Some(nulls) => {
                         let is_missing = BooleanArray::new(!nulls.inner(), None);
                         guarded(|| nullif(cells, &is_missing)).ok()?
                     }
-                    _ => cells.clone(),
+                    None => cells.clone(),
                 };
                 let name = match separator {
                     Some(separator) => [field.name(), separator, child.name()].concat(),
