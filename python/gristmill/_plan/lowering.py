@@ -496,6 +496,9 @@ def in_parts(flow: Flow, parts: int, keeps_rows: bool = True) -> Flow:
     tuple_columns = key_columns = ()
     needs_keys = True
     store = ends.Store("rows", tuple_columns, key_columns, needs_keys, keeps_rows)
+    if parts == 1:
+        # No batch is cut. The argument stays, because it identifies saved calls.
+        store.end = "batches"
 
     step = Step("repartition", (Flow(flow, (store,)),), parts=parts)
     return Flow(step, (VALUES,))

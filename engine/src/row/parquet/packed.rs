@@ -252,7 +252,7 @@ impl Batch {
         for (field, array) in self.fields_and_arrays() {
             if packed_categories(field, array).is_some_and(|categories| !fit_description(&categories)) {
                 return Err(format!(
-                    "column {} has more than {} KiB of ordered categories, whose order limit and repartition cannot \
+                    "column {} has more than {} KiB of ordered categories, whose order several even parts cannot \
                      keep; cast it to str, or drop it",
                     field.name(),
                     MAX_CATEGORIES >> 10
