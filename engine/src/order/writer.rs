@@ -16,6 +16,10 @@ use crate::row::Batch;
 
 /// Bytes of a block in the input of a sort. The survey reads whole blocks, so they are small.
 pub(super) const INPUT_BYTES: usize = 128 << 10;
+/// Each column of a block has its own costs. So a block of many columns has this many times the bytes of its schema, up
+/// to a size that a survey still finds.
+const SCHEMAS_PER_BLOCK: usize = 32;
+const MAX_INPUT_BYTES: usize = 768 << 10;
 /// Size of a run in memory, in bytes. It ignores the job's memory limit, which must not change how results are divided
 /// into parts.
 const RUN_MEMORY: usize = 16 << 20;
@@ -105,10 +109,11 @@ impl KeyedWriter {
         let mut stored = Vec::new();
         let mut start = 0;
         let lane = 0;
+        let block_bytes = (SCHEMAS_PER_BLOCK * run.schema_bytes).clamp(INPUT_BYTES, MAX_INPUT_BYTES);
         for row in 0..run.len() {
             window.push(lane, &run, row)?;
             let end = row + 1;
-            if window.is_full(INPUT_BYTES) || end == run.len() {
+            if window.is_full(block_bytes) || end == run.len() {
                 let mut block = window.take(Keys::Keep)?;
                 block.sample = sample(&run, start, KEYS_PER_PLACE.min(end - start));
                 block.store(&mut stored)?;
