@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import math
+import os
 from dataclasses import dataclass
 from datetime import date
 from decimal import Decimal
@@ -79,6 +80,7 @@ def test_large_sides_are_sorted_and_a_frequent_key_goes_to_disk() -> None:
     with gm.local(threads=2, memory="256MiB"):
         data = gm.from_list(left).union(gm.from_list(left.slice(7, 1))).left_join(gm.from_list(right), "id")
         got = data.to_arrow()
+    assert data.profile.hottest_keys[0] == ("[7]", frequent + 2)
     wanted = pa.concat_tables([left, left.slice(7, 1)]).join(right, "id")
     assert got.sort_by([("id", "ascending"), ("b", "ascending")]).equals(wanted.sort_by([("id", "ascending"), ("b", "ascending")]))
 
@@ -110,6 +112,12 @@ def test_files_beside_a_small_side_give_what_a_stored_side_gives(place: str, how
     table = found.to_arrow()
     assert table.sort_by(order).equals(wanted.sort_by(order))
     assert found.map(lambda row: row["n"]).take(400) == table["n"][:400].to_pylist()
+
+
+def test_a_folder_may_have_the_name_of_a_stored_side() -> None:
+    os.mkdir("0-1-map1")
+    pq.write_table(pa.table({"key": [1, 2]}), "0-1-map1/left.parquet")
+    assert gm.read_parquet("0-1-map1").join(gm.from_list([{"key": 2}]), "key").collect() == [{"key": 2}]
 
 
 def test_a_side_without_a_match_keeps_its_metadata() -> None:

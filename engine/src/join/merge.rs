@@ -13,6 +13,7 @@ use crate::order::{Held, HeldRow, Keys, LastKey, RUN_BYTES, RunReader, RunWriter
 use crate::runner::packed;
 use crate::scratch::Scratch;
 use crate::spill::merge::Cursor as _;
+use crate::stats::heavy::Heaviest;
 
 /// Bytes of the right rows of one key that are kept in memory.
 const MAX_RIGHT_BYTES: usize = 4 << 20;
@@ -27,6 +28,9 @@ pub trait Pairs {
 
     /// Learns that both sides have the latest key.
     fn note_match(&mut self);
+
+    /// A key in the form that the user knows.
+    fn show_key(&self, key: &[u8]) -> Vec<u8>;
 
     /// Takes a left and a right row. One is missing if the other has no match, or if the join only filters.
     fn add(&mut self, rows: [Option<HeldRow<'_>>; 2]) -> Result<(), String>;
@@ -127,6 +131,9 @@ pub struct Merge {
     /// Set once all rows are sorted.
     rows: Option<Sorted>,
     key: LastKey,
+    /// The rows of the current key so far, and the earlier keys with the most rows.
+    key_rows: u64,
+    heaviest: Heaviest,
     /// Whether the current key has right rows, and whether they are in the result.
     has_rights: bool,
     are_joined: bool,
@@ -143,6 +150,8 @@ impl Merge {
             sorter: Sorter::new(keeps_first),
             rows: None,
             key: LastKey::default(),
+            key_rows: 0,
+            heaviest: Heaviest::default(),
             has_rights: false,
             are_joined: false,
             rights: Rights::default(),
@@ -169,6 +178,11 @@ impl Merge {
             [SCHEMA, side @ (0 | 1), ref schema @ ..] => Ok(pairs.add_schema(side.into(), schema)?),
             _ => self.sorter.push(value),
         })
+    }
+
+    /// Takes the keys with the most rows, after the last pair.
+    pub fn take_heaviest(&mut self) -> Heaviest {
+        std::mem::take(&mut self.heaviest)
     }
 
     /// Does a bounded amount of work after the end of the input. Returns whether `pairs` has got all its pairs.
@@ -201,6 +215,7 @@ impl Merge {
                 if self.begin_unmatched_rights() {
                     continue;
                 }
+                self.end_key(pairs);
                 return Ok(true);
             };
             let (side, key) = match current.key() {
@@ -212,9 +227,11 @@ impl Merge {
                 if self.begin_unmatched_rights() {
                     continue;
                 }
+                self.end_key(pairs);
                 self.begin_key(side, key, pairs);
             }
 
+            self.key_rows += 1;
             self.add_row(side, current, pairs)?;
             if self.partner.is_none() {
                 rows.advance()?;
@@ -236,6 +253,11 @@ impl Merge {
         self.are_joined = true;
         self.partner = Some(partner);
         self.rights.rewind();
+    }
+
+    fn end_key(&mut self, pairs: &impl Pairs) {
+        let rows = std::mem::take(&mut self.key_rows);
+        self.heaviest.record_from_app(|| pairs.show_key(self.key.get()), rows);
     }
 
     fn begin_key(&mut self, side: usize, key: &[u8], pairs: &mut impl Pairs) {

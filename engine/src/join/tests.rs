@@ -65,6 +65,10 @@ impl Pairs for Found {
 
     fn note_match(&mut self) {}
 
+    fn show_key(&self, key: &[u8]) -> Vec<u8> {
+        key.into()
+    }
+
     fn add(&mut self, rows: [Option<HeldRow<'_>>; 2]) -> Result<(), String> {
         self.pairs.push(rows.map(|row| row.map(number_of)));
         Ok(())

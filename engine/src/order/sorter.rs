@@ -181,6 +181,11 @@ impl Sorter {
 pub(crate) struct LastKey(Option<Vec<u8>>);
 
 impl LastKey {
+    /// Empty before the first row.
+    pub(crate) fn get(&self) -> &[u8] {
+        self.0.as_deref().unwrap_or_default()
+    }
+
     #[inline]
     pub(crate) fn is(&self, key: &[u8]) -> bool {
         self.0.as_deref() == Some(key)

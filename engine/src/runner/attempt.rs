@@ -240,6 +240,11 @@ impl<'w> Work<'w> {
         self.session.file_ends()
     }
 
+    /// See [`Session::heaviest`].
+    pub(crate) fn heaviest(&mut self) -> super::Heaviest {
+        self.session.heaviest()
+    }
+
     /// See [`Session::next_input`].
     pub(crate) fn next_input(&mut self, name: &str, format: Format) {
         self.session.next_input(name, format);

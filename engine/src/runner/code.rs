@@ -31,6 +31,7 @@ use crate::report::{Context, Observer, Phase, Report};
 use crate::row::NO_ROWS;
 use crate::scratch::{Scratch, Spool};
 use crate::stats::counters;
+use crate::stats::heavy::HeavyKey;
 use crate::stats::intake::Intake;
 use crate::sync::lock;
 use crate::task::{self, ReduceTask, TaskInfo};
@@ -66,6 +67,8 @@ pub(crate) struct UserCodeRun<'c> {
     pub(super) halt: AtomicBool,
     /// Sums of the counters of successful attempts.
     counters: Mutex<Counters>,
+    /// The heaviest keys that reducers have counted themselves.
+    heaviest: Mutex<Vec<HeavyKey>>,
     /// Bytes of attempts' input and output that were written to scratch.
     pub(super) spilled: Arc<AtomicU64>,
     /// Bytes of input that were mapped.
@@ -109,6 +112,7 @@ impl<'c> UserCodeRun<'c> {
             is_task,
             halt: AtomicBool::new(false),
             counters: Mutex::default(),
+            heaviest: Mutex::default(),
             spilled: Arc::default(),
             read: AtomicU64::new(0),
             by_part: AtomicBool::new(false),
@@ -277,6 +281,7 @@ impl<'c> UserCodeRun<'c> {
 
     fn add_to(&self, report: &mut Report) {
         report.counters.append(&mut lock(&self.counters));
+        report.heaviest.append(&mut lock(&self.heaviest));
         report.spilled_bytes += self.spilled.load(Ordering::Relaxed);
     }
 
@@ -405,7 +410,9 @@ impl<'c> UserCodeRun<'c> {
 
             let files = &mut |name: &str, content: &mut dyn Read| self.add_file(attempt, name, content);
             let done = resolve_failure(fed, failed).and_then(|()| work.finish(&mut take_output, files));
-            if done.is_err() {
+            if done.is_ok() {
+                work.heaviest().add_to(attempt.task, &mut lock(&self.heaviest));
+            } else {
                 // Describe the position of the failure only for text. Code that uses packed records reports the
                 // position itself.
                 if let Shape::Text(text) = &self.job.shape {

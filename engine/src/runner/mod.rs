@@ -64,6 +64,7 @@ use crate::pipeline::even_share;
 use crate::report::{Context, Observer};
 use crate::row::Batch;
 use crate::scratch::Scratch;
+use crate::stats::heavy::Heaviest;
 pub use crate::stats::{BadRecord, Counters};
 use crate::steps::Steps;
 
@@ -362,6 +363,11 @@ pub trait Session {
     /// Tells a reducer or a combiner, before its first input, where it may create temporary files.
     fn set_scratch(&mut self, scratch: &Arc<dyn Scratch>) {
         let _ = scratch;
+    }
+
+    /// Takes the keys with the most values from a reducer that counts them itself, once it has ended successfully.
+    fn heaviest(&mut self) -> Heaviest {
+        Heaviest::default()
     }
 
     /// Asks a mapper, before its first input, to note its [`Session::file_ends`].

@@ -23,7 +23,7 @@ pub struct HeavyKey {
 }
 
 /// The keys with the most values so far.
-pub(crate) struct Heaviest {
+pub struct Heaviest {
     /// At most [`KEYS_PER_PART`] keys, each with its number of values, heaviest first.
     kept: Vec<(u64, Vec<u8>)>,
     /// Only keys with more values than this are kept.

@@ -2,6 +2,7 @@
 //! parts are loaded into a lookup table, and only the other inputs are mapped.
 
 use std::io;
+use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use super::Pass;
@@ -38,7 +39,8 @@ impl LookupJob {
     }
 
     fn is_looked_up(&self, part: &str) -> bool {
-        self.pass.dataset_of(part) == Some(self.dataset)
+        // A streamed input may lie in a folder with the name of a dataset, whose parts have no extension.
+        self.pass.dataset_of(part) == Some(self.dataset) && Path::new(part).extension().is_none()
     }
 
     /// Loads the table from the dataset's parts, each given as its name and content. Returns the job that uses the

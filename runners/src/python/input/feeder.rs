@@ -11,6 +11,7 @@ use gristmill_engine::row::Batch;
 use gristmill_engine::runner::packed::MAX_INPUT_RECORD;
 use gristmill_engine::runner::{Attempt, BATCHES, BadRecord, Session as _, Stage};
 use gristmill_engine::scratch::Scratch;
+use gristmill_engine::stats::heavy::Heaviest;
 use gristmill_engine::totals::Results;
 use serde_json::json;
 
@@ -357,6 +358,14 @@ impl Feeder {
             Kind::Join(joiner) => joiner.types().mismatch(),
             Kind::Dataset(rows) => rows.probe.as_ref()?.types.mismatch(),
             _ => None,
+        }
+    }
+
+    /// Takes the keys of its join that have the most rows.
+    pub(crate) fn take_heaviest(&mut self) -> Heaviest {
+        match &mut self.kind {
+            Kind::Join(joiner) => joiner.take_heaviest(),
+            _ => Heaviest::default(),
         }
     }
 

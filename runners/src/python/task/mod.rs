@@ -19,6 +19,7 @@ use gristmill_engine::row::Batch;
 use gristmill_engine::runner::{Attempt, AttemptError, BadRecord, Counters, Failed, FileEnd, RangeRequest, Session};
 use gristmill_engine::scratch::Scratch;
 use gristmill_engine::stats::functions::Figures;
+use gristmill_engine::stats::heavy::Heaviest;
 use gristmill_engine::stats::{counters, reason_of};
 use serde::Deserialize;
 
@@ -679,6 +680,10 @@ impl Session for Task<'_> {
 
     fn set_scratch(&mut self, scratch: &Arc<dyn Scratch>) {
         self.feeder.set_scratch(scratch);
+    }
+
+    fn heaviest(&mut self) -> Heaviest {
+        self.feeder.take_heaviest()
     }
 
     fn trace_inputs(&mut self) {

@@ -18,6 +18,7 @@ use gristmill_engine::error::Message;
 use gristmill_engine::join::Merge;
 use gristmill_engine::row::Batch;
 use gristmill_engine::scratch::Scratch;
+use gristmill_engine::stats::heavy::Heaviest;
 pub(crate) use shuffling::Shuffling;
 
 use super::probe::KeyTypes;
@@ -61,6 +62,13 @@ impl Joiner {
     pub(crate) fn set_scratch(&mut self, scratch: &Arc<dyn Scratch>) {
         if let Strategy::Merge(merge) = &mut self.strategy {
             merge.set_scratch(scratch);
+        }
+    }
+
+    pub(crate) fn take_heaviest(&mut self) -> Heaviest {
+        match &mut self.strategy {
+            Strategy::Probe(_) => Heaviest::default(),
+            Strategy::Merge(merge) => merge.take_heaviest(),
         }
     }
 

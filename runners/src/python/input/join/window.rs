@@ -324,6 +324,10 @@ impl Pairs for Window {
         self.types.has_match = true;
     }
 
+    fn show_key(&self, key: &[u8]) -> Vec<u8> {
+        key::written(key)
+    }
+
     #[inline]
     fn add(&mut self, rows: [Option<HeldRow<'_>>; 2]) -> Result<(), String> {
         self.push(rows.map(|row| row.map_or(Row::Blank, Row::Held)))
