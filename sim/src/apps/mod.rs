@@ -5,6 +5,8 @@
 pub(crate) mod calls;
 pub(crate) mod count_without;
 pub(crate) mod in_order;
+#[cfg(feature = "campaigns")]
+mod join_and_sort;
 pub(crate) mod killer;
 #[cfg(feature = "campaigns")]
 pub(crate) mod random_steps;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::{
-    ABSENT_INPUT, CHANGING, calls, count_without, counted, in_order, killer, random_steps, reference, run_ids, script,
-    text, totals, word_chain, words,
+    ABSENT_INPUT, CHANGING, calls, count_without, counted, in_order, join_and_sort, killer, random_steps, reference,
+    run_ids, script, text, totals, word_chain, words,
 };
 use crate::formats;
 use crate::harness::Test;
@@ -32,9 +32,14 @@ pub(crate) fn workload(seed: u64, plan: &Plan) -> Workload {
     };
 
     let changing = &Vec::from_iter(&changing);
+    let steps_choice = if plan.steps { below(random, 8) } else { 0 };
     let with_steps = if !plan.steps {
         None
-    } else if below(random, 4) == 0 {
+    } else if steps_choice == 2 {
+        let right = [&small, &small, &void][below(random, 3) as usize];
+        let test = reading(join_and_sort::test(), CHANGING, changing);
+        Some(reading(test, join_and_sort::RIGHT, &[right]))
+    } else if steps_choice < 2 {
         let linked = [&small, &small, &skewed, &void][below(random, 4) as usize];
         let test = reading(word_chain::test(), word_chain::COUNTED, &[&large]);
         Some(reading(test, "linked", &[linked]))
