@@ -1,5 +1,8 @@
-//! Test app with the passes of a Dataset's join and sort. It joins the lines of two inputs by their first words, and
-//! sorts the pairs. The first input is streamed if the second is small, and otherwise both are shuffled in blocks.
+//! Test app that runs the engine's join and sort in the simulator, where no Python runs.
+//!
+//! It left-joins two text inputs on the first word of each line, and prints the pairs as `LEFT|RIGHT`, sorted. If the
+//! right input is small, each mapper loads it into a table and looks up the left lines as it reads them. Otherwise both
+//! inputs are shuffled by key and merged.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -19,15 +22,15 @@ use gristmill_engine::runner::{
 use gristmill_engine::steps::flags::{InputFlags, PassFlags};
 use gristmill_engine::steps::{Graph, Load, LookupJob, Pass, Steps, Work, Writes, records};
 
-use super::{CHANGING, lines, reference};
-use crate::harness::{Files, Test};
+use super::{CHANGING, lines};
+use crate::harness::{Expected, Files, Order, Test};
 
-/// The name of the second input.
+/// The input for the join's right side. The left side is [`CHANGING`].
 pub(super) const RIGHT: &str = "right";
 const JOIN_STEP: usize = 0;
 const SORT_STEP: usize = 1;
 
-/// Join two texts by the first words of their lines, and sort the pairs
+/// Left-join two text inputs on the first word of each line, and sort the result
 #[derive(clap::Args)]
 struct Flags {
     #[command(flatten)]
@@ -50,18 +53,19 @@ fn graph() -> Graph {
     graph.to_string().parse().expect("the steps are valid")
 }
 
-/// Turns all input of a task into its output.
-type Process = dyn Fn(&Attempt<'_>, &[u8], &mut Vec<u8>) + Send + Sync;
+/// A mapper or reducer. It receives the task's whole input, and appends the task's output to the vector.
+type TaskFunction = dyn Fn(&Attempt<'_>, &[u8], &mut Vec<u8>) + Send + Sync;
 
-struct AtOnce(Box<Process>);
+/// Buffers a task's input, and calls the function once at the end.
+struct BufferingRunner(Box<TaskFunction>);
 
 struct Task<'t> {
-    process: &'t Process,
+    process: &'t TaskFunction,
     attempt: Attempt<'t>,
     input: Vec<u8>,
 }
 
-impl Runner for AtOnce {
+impl Runner for BufferingRunner {
     fn prepare(&self, _: &Path, _: &Context<'_>) -> Result<(), Error> {
         Ok(())
     }
@@ -99,7 +103,7 @@ impl Session for Task<'_> {
     }
 }
 
-/// The lines of a text that are not empty, or the records of a dataset.
+/// Splits a task's input into lines, skipping empty ones, or into records if an earlier pass wrote it.
 fn items_of(input: &[u8], format: Format) -> Vec<Vec<u8>> {
     if format == Format::Lines {
         return input.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()).map(Vec::from).collect();
@@ -114,6 +118,7 @@ fn items_of(input: &[u8], format: Format) -> Vec<Vec<u8>> {
     items
 }
 
+/// The first word of a line, framed because a join's key must begin above zero and must not be a prefix of another.
 fn key_of(line: &[u8]) -> Vec<u8> {
     let word = line.split(|byte| *byte == b' ').next().unwrap_or_default();
     [&[1], word, &[0]].concat()
@@ -218,7 +223,7 @@ fn job_with(pass: &Pass, process: impl Fn(&Attempt<'_>, &[u8], &mut Vec<u8>) + S
     let reduces = if pass.work == Work::Reduce { Reduces::Code } else { Reduces::None };
     let parts = None;
     let lazy = false;
-    let mut job = RunnerJob::new(Box::new(AtOnce(Box::new(process))), Shape::Packed, reduces, parts, lazy);
+    let mut job = RunnerJob::new(Box::new(BufferingRunner(Box::new(process))), Shape::Packed, reduces, parts, lazy);
     job.reads_records = !pass.reads_input();
     job.writes_records = pass.writes == Writes::Dataset;
     job.parts_by_size = true;
@@ -257,10 +262,10 @@ fn job_of(pass: &Pass) -> Box<dyn Job> {
     }
 }
 
-/// The job with all steps. Only its passes run.
-struct Whole;
+/// The job that the client submits. It only lists the steps: each pass runs as a separate job, from [`job_of`].
+struct ParentJob;
 
-impl Job for Whole {
+impl Job for ParentJob {
     fn plan(&self, inputs: &[Input], options: &Options, threads: usize) -> Result<Plan, Error> {
         order::job(WholeLines, Ties::Keep).plan(inputs, options, threads)
     }
@@ -278,7 +283,8 @@ impl Job for Whole {
     }
 }
 
-fn sorted_pairs(files: &Files) -> Vec<String> {
+/// The expected lines of the output, computed without the engine.
+fn expected_pairs(files: &Files) -> Vec<String> {
     let (right, left): (Files, Files) = files.clone().into_iter().partition(|(name, _)| name.contains(RIGHT));
     let first_word = |line: &str| line.split(' ').next().unwrap_or_default().to_string();
     let mut matches = BTreeMap::<String, Vec<&str>>::new();
@@ -292,14 +298,13 @@ fn sorted_pairs(files: &Files) -> Vec<String> {
             pairs.push(format!("{line}|{right}"));
         }
     }
-    pairs.sort();
     pairs
 }
 
 pub(super) fn test() -> Test {
     let entry = Entry::with("join-and-sort", |flags: Flags| match flags.passes.pass {
         Some(pass) => Ok(job_of(&pass)),
-        None => Ok(Box::new(Whole)),
+        None => Ok(Box::new(ParentJob)),
     });
-    Test::new(entry).reference(|files| reference::in_order(sorted_pairs(files).into_iter()))
+    Test::new(entry).reference(|files| Expected { order: Order::Whole, ..expected_pairs(files).into_iter().collect() })
 }
