@@ -29,6 +29,8 @@ use crate::harness::{Expected, Files, Order, Test};
 pub(super) const RIGHT: &str = "right";
 const JOIN_STEP: usize = 0;
 const SORT_STEP: usize = 1;
+/// Parts of the shuffled join and of the sort. The engine would choose one for such small inputs.
+const PARTS: u32 = 3;
 
 /// Left-join two text inputs on the first word of each line, and sort the result
 #[derive(clap::Args)]
@@ -221,12 +223,11 @@ fn print(attempt: &Attempt<'_>, input: &[u8], out: &mut Vec<u8>) {
 
 fn job_with(pass: &Pass, process: impl Fn(&Attempt<'_>, &[u8], &mut Vec<u8>) + Send + Sync + 'static) -> Box<dyn Job> {
     let reduces = if pass.work == Work::Reduce { Reduces::Code } else { Reduces::None };
-    let parts = None;
+    let parts = (pass.work == Work::Reduce).then_some(PARTS);
     let lazy = false;
     let mut job = RunnerJob::new(Box::new(BufferingRunner(Box::new(process))), Shape::Packed, reduces, parts, lazy);
     job.reads_records = !pass.reads_input();
     job.writes_records = pass.writes == Writes::Dataset;
-    job.parts_by_size = true;
     job.only_divides = true;
     Box::new(job)
 }
@@ -246,6 +247,12 @@ fn probing_job(pass: &Pass) -> Box<dyn Job> {
     Box::new(LookupJob::new(pass, pass.reads.len() - 1, unloaded, load))
 }
 
+fn sorting_job() -> Box<dyn Job> {
+    let mut job = order::job(WholeLines, Ties::Keep);
+    job.parts = Some(PARTS);
+    Box::new(job)
+}
+
 fn job_of(pass: &Pass) -> Box<dyn Job> {
     let own_pass = pass.clone();
     let shuffle_or_merge = move |attempt: &Attempt<'_>, input: &[u8], out: &mut Vec<u8>| match attempt.split {
@@ -257,7 +264,7 @@ fn job_of(pass: &Pass) -> Box<dyn Job> {
         (JOIN_STEP, Work::Map) => job_with(pass, store),
         (JOIN_STEP, Work::Probe) => probing_job(pass),
         (JOIN_STEP, Work::Reduce) => job_with(pass, shuffle_or_merge),
-        (SORT_STEP, Work::Reduce) => Box::new(order::job(WholeLines, Ties::Keep)),
+        (SORT_STEP, Work::Reduce) => sorting_job(),
         _ => job_with(pass, print),
     }
 }
@@ -267,7 +274,7 @@ struct ParentJob;
 
 impl Job for ParentJob {
     fn plan(&self, inputs: &[Input], options: &Options, threads: usize) -> Result<Plan, Error> {
-        order::job(WholeLines, Ties::Keep).plan(inputs, options, threads)
+        sorting_job().plan(inputs, options, threads)
     }
 
     fn run(&self, _: &str, _: Vec<Input>, _: &Options, _: Target, _: &Context<'_>) -> Result<Report, Error> {
