@@ -33,7 +33,7 @@ impl Categories {
 
                 // The writer keeps a dictionary's unused values if the index type can address them all. In
                 // that case count them too.
-                let is_whole = is_categorical(column.data_type()) && array.as_any_dictionary().values().len() <= limit;
+                let is_whole = is_categorical(field.data_type()) && array.as_any_dictionary().values().len() <= limit;
                 add_values(field, array, is_whole, seen)?;
                 if seen.len() > limit {
                     return Err(format!("column {} has more than {limit} categories in one row", column.name()));

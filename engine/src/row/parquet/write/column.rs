@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 use arrow_array::ArrayRef;
-use arrow_schema::{DataType, Field, FieldRef, Schema};
+use arrow_schema::{Field, FieldRef, Schema};
 use parquet::arrow::arrow_writer::{ArrowColumnWriter, compute_leaves};
 use parquet::errors::Result;
 use parquet::file::properties::WriterProperties;
@@ -16,63 +16,88 @@ use super::float_order::drop_bounds_with_nan;
 use super::{arrow_writer, levels, values};
 use crate::row::parquet::dictionary::trimmed;
 use crate::row::parquet::edit::size_of_cells;
+use crate::row::parquet::leaves::with_leaves;
 
 /// Maximum rows that are added at once, because a page ends only between two such slices.
 const SLICE_ROWS: usize = 8192;
 
 /// A writer for each leaf of the column.
-pub(super) enum ColumnWriter {
-    Common(Vec<Chunk>),
-    /// Those of the `parquet` crate, for decimals, maps and other rare types.
-    Rare(Vec<ArrowColumnWriter>),
+pub(super) struct ColumnWriter {
+    leaves: Vec<LeafWriter>,
+    has_categories: bool,
 }
 
-/// Whether [`Chunk`] can write all leaves of this type.
-fn is_common(data_type: &DataType) -> bool {
-    use DataType::*;
-    match data_type {
-        List(item) | LargeList(item) | FixedSizeList(item, _) => is_common(item.data_type()),
-        Struct(fields) => fields.iter().all(|field| is_common(field.data_type())),
-        leaf => values::is_supported(leaf),
-    }
+enum LeafWriter {
+    Common(Box<Chunk>),
+    /// That of the `parquet` crate, for decimals and other rare types.
+    Rare(Box<ArrowColumnWriter>),
+}
+
+/// The fields that are stored as columns of their own. `None` if [`levels`] cannot take one of them apart.
+fn leaf_fields(field: &FieldRef) -> Option<Vec<Field>> {
+    let mut leaves = Vec::new();
+    with_leaves(std::slice::from_ref(field), &mut |leaf| leaves.push_mut(leaf.clone()).clone());
+    if leaves.iter().any(|leaf| leaf.data_type().is_nested()) { None } else { Some(leaves) }
+}
+
+fn rare_writers(field: &FieldRef, properties: &WriterProperties) -> Result<Vec<ArrowColumnWriter>> {
+    // The `parquet` crate creates the writers for all columns of a file at once, so take them from a dummy file with
+    // only this column.
+    let schema = Schema::new([field.clone()]);
+    let dummy = arrow_writer(io::sink(), schema.into(), properties)?;
+    let (_, factory) = dummy.into_serialized_writer()?;
+    let row_group = 0;
+    factory.create_column_writers(row_group)
 }
 
 impl ColumnWriter {
-    /// `leaves` are the column's leaves in the file's schema.
-    pub(super) fn new(field: &FieldRef, leaves: &[ColumnDescPtr], properties: &WriterProperties) -> Result<Self> {
-        if is_common(field.data_type()) || is_categorical(field.data_type()) {
-            let chunk = |leaf: &ColumnDescPtr| Chunk::new(leaf.clone(), properties.compression(leaf.path()));
-            return Ok(Self::Common(leaves.iter().map(chunk).collect()));
-        }
+    /// `stored` are the column's leaves in the file's schema.
+    pub(super) fn new(field: &FieldRef, stored: &[ColumnDescPtr], properties: &WriterProperties) -> Result<Self> {
+        // An inner dictionary is not trimmed, so only an ordered one is worth writing whole.
+        let keeps_categories = |leaf: &Field| {
+            is_categorical(leaf.data_type()) && (leaf.dict_is_ordered() == Some(true) || !field.data_type().is_nested())
+        };
+        let fields = leaf_fields(field).unwrap_or_default();
+        let is_common = |n: usize| {
+            fields.get(n).is_some_and(|leaf| values::is_supported(leaf.data_type()) || keeps_categories(leaf))
+        };
 
-        // The `parquet` crate creates the writers for all columns of a file at once, so take them from a dummy file
-        // with only this column.
-        let schema = Schema::new([field.clone()]);
-        let dummy = arrow_writer(io::sink(), schema.into(), properties)?;
-        let (_, factory) = dummy.into_serialized_writer()?;
-        let row_group = 0;
-        factory.create_column_writers(row_group).map(Self::Rare)
+        let are_all_common = (0..stored.len()).all(is_common);
+        let rare = if are_all_common { Vec::new() } else { rare_writers(field, properties)? };
+        let mut rare = rare.into_iter();
+        let writer = |(n, leaf): (usize, &ColumnDescPtr)| match rare.next() {
+            Some(writer) if !is_common(n) => LeafWriter::Rare(writer.into()),
+            _ => LeafWriter::Common(Chunk::new(leaf.clone(), properties.compression(leaf.path())).into()),
+        };
+
+        let leaves = stored.iter().enumerate().map(writer).collect();
+        Ok(Self { leaves, has_categories: fields.iter().any(keeps_categories) })
     }
 
     pub(super) fn add(&mut self, field: &Field, array: &ArrayRef) -> Result<()> {
-        match self {
-            Self::Common(chunks) => {
-                let array = trimmed(field, array)?;
-                let row_bytes = size_of_cells(&array) / array.len().max(1);
-                let rows_per_page =
-                    if is_categorical(field.data_type()) { SLICE_ROWS } else { PAGE_BYTES / row_bytes.max(1) };
-                let slice_rows = rows_per_page.clamp(1, SLICE_ROWS);
-
-                for start in (0..array.len()).step_by(slice_rows) {
-                    let slice = array.slice(start, slice_rows.min(array.len() - start));
-                    for (chunk, leaf) in chunks.iter_mut().zip(levels::leaves_of(field, &slice)?) {
-                        chunk.add(&leaf, slice.len())?;
-                    }
+        if self.leaves.iter().any(|writer| matches!(writer, LeafWriter::Rare(_))) {
+            for (writer, leaf) in self.leaves.iter_mut().zip(compute_leaves(field, array)?) {
+                if let LeafWriter::Rare(writer) = writer {
+                    writer.write(&leaf)?;
                 }
             }
-            Self::Rare(writers) => {
-                for (writer, leaf) in writers.iter_mut().zip(compute_leaves(field, array)?) {
-                    writer.write(&leaf)?;
+        }
+        if self.leaves.iter().any(|writer| matches!(writer, LeafWriter::Common(_))) {
+            self.add_common(field, &trimmed(field, array)?)?;
+        }
+        Ok(())
+    }
+
+    fn add_common(&mut self, field: &Field, array: &ArrayRef) -> Result<()> {
+        let row_bytes = size_of_cells(array) / array.len().max(1);
+        let rows_per_page = if self.has_categories { SLICE_ROWS } else { PAGE_BYTES / row_bytes.max(1) };
+        let slice_rows = rows_per_page.clamp(1, SLICE_ROWS);
+
+        for start in (0..array.len()).step_by(slice_rows) {
+            let slice = array.slice(start, slice_rows.min(array.len() - start));
+            for (writer, leaf) in self.leaves.iter_mut().zip(levels::leaves_of(field, &slice)?) {
+                if let LeafWriter::Common(chunk) = writer {
+                    chunk.add(&leaf, slice.len())?;
                 }
             }
         }
@@ -80,14 +105,10 @@ impl ColumnWriter {
     }
 
     pub(super) fn close(self, group: &mut SerializedRowGroupWriter<'_, impl Write + Send>) -> Result<()> {
-        match self {
-            Self::Common(chunks) => {
-                for chunk in chunks {
-                    chunk.close(group)?;
-                }
-            }
-            Self::Rare(writers) => {
-                for writer in writers {
+        for writer in self.leaves {
+            match writer {
+                LeafWriter::Common(chunk) => chunk.close(group)?,
+                LeafWriter::Rare(writer) => {
                     let mut chunk = writer.close()?;
                     drop_bounds_with_nan(chunk.close_mut())?;
                     chunk.append_to_row_group(group)?;
@@ -99,9 +120,10 @@ impl ColumnWriter {
 
     /// An estimate of its bytes in the file.
     pub(super) fn encoded_size(&self) -> usize {
-        match self {
-            Self::Common(chunks) => chunks.iter().map(Chunk::size).sum(),
-            Self::Rare(writers) => writers.iter().map(ArrowColumnWriter::get_estimated_total_bytes).sum(),
-        }
+        let size = |writer: &LeafWriter| match writer {
+            LeafWriter::Common(chunk) => chunk.size(),
+            LeafWriter::Rare(writer) => writer.get_estimated_total_bytes(),
+        };
+        self.leaves.iter().map(size).sum()
     }
 }

@@ -9,7 +9,7 @@
 use std::iter::repeat_n;
 
 use arrow_array::cast::AsArray as _;
-use arrow_array::{Array, ArrayRef, BooleanArray, GenericListArray, OffsetSizeTrait};
+use arrow_array::{Array, ArrayRef, BooleanArray, GenericListArray, ListArray, OffsetSizeTrait};
 use arrow_schema::{DataType, Field};
 use arrow_select::filter::filter;
 use parquet::errors::{ParquetError, Result};
@@ -73,6 +73,7 @@ fn descend(field: &Field, mut array: ArrayRef, mut levels: Levels, leaves: &mut 
         }
         DataType::List(item) => descend_lists(item, array.as_list::<i32>(), &levels, leaves),
         DataType::LargeList(item) => descend_lists(item, array.as_list::<i64>(), &levels, leaves),
+        DataType::Map(entry, _) => descend_lists(entry, &ListArray::from(array.as_map().clone()), &levels, leaves),
         DataType::FixedSizeList(item, len) => {
             let len = *len as usize;
             let items = array.as_fixed_size_list().values().slice(0, len * array.len());
