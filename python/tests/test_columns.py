@@ -204,22 +204,22 @@ def test_a_function_that_changes_its_row_is_obeyed() -> None:
         assert n == 3 or data.to_arrow().schema.field("kept").type == pa.int8()
 
 
-def test_new_cells_stay_as_they_are(capsys: pytest.CaptureFixture[str]) -> None:
+def test_new_cells_stay_as_they_are() -> None:
     shared: list[int] = []
     table = pa.table({"n": pa.array(range(4), pa.int8())})
-    makers: list[tuple[Callable[[int], Any], bool]] = [
-        (lambda n: {"at": [datetime(2026, 1, 1 + n)], "price": Decimal(n).scaleb(-2), "day": date.min if n else None}, True),
-        (lambda n: shared.clear() or shared.append(n) or shared, True),  # type: ignore[func-returns-value]
-        (lambda n: n or 0.5, False),
-        (lambda n: (n, "a"), False),
-        (lambda n: {str(n): n}, False),
-        (lambda n: Decimal(1).scaleb(-n), False),
-        (lambda n: {n}, False),
+    makers: list[Callable[[int], Any]] = [
+        lambda n: {"at": [datetime(2026, 1, 1 + n)], "price": Decimal(n).scaleb(-2), "day": date.min if n else None},
+        lambda n: shared.clear() or shared.append(n) or shared,  # type: ignore[func-returns-value]
+        lambda n: n or 0.5,
+        lambda n: (n, "a"),
+        lambda n: {str(n): n},
+        lambda n: Decimal(1).scaleb(-n),
+        lambda n: {n},
     ]
-    for make, is_column in makers:
-        data = gm.from_list(table, parts=1).with_column("new", lambda row, make=make: make(row["n"])).repartition(2)
+    for make in makers:
+        data = gm.from_list(table, parts=1).with_column("new", lambda row, make=make: make(row["n"])).repartition(2).cache()
         assert [repr(row["new"]) for row in data] == [repr(make(n)) for n in range(4)]
-        assert ("would change the column 'new'" not in capsys.readouterr().err) == is_column
+        assert data.drop("new").to_arrow().schema == table.schema
     with pytest.raises(gm.JobError, match="column new has text, but also integers"):
         gm.from_list(table).with_column("new", lambda row: row["n"] or "none").write_parquet("out")
 

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import json
 import os
+import random
 import sys
+from pathlib import Path
 from typing import Any, Callable
 
 import gristmill as gm
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from conftest import script
+from conftest import chance_for, script
 
 ROWS = [{"n": n, "text": str(n % 7), "items": list(range(n % 4)), "point": {"x": n, "y": None}} for n in range(200)]
 OPERATIONS: dict[str, Callable[[Any], Any]] = {
@@ -65,6 +68,55 @@ def test_rows_of_parquet_are_numbered_across_tasks_without_being_stored(place: s
     assert table["number"].equals(table["n"]) and len(table) == count - 10
 
 
+def uneven_row(chance: random.Random, number: int) -> dict[str, Any]:
+    """Its fields come in any order, and some are absent, None, or of several types."""
+
+    def point() -> dict[str, Any] | None:
+        fields = chance.sample([("x", number), ("y", "text"), ("z", [1.5])], chance.randint(0, 3))
+        return chance.choice([dict(fields), dict(fields), None])
+
+    fields = {
+        "key": chance.choice([0, 1, 2, None]),
+        "amount": chance.choice([1, 2.5, 2**40]),
+        "items": chance.choice([[], None, [point(), point()]]),
+        "point": point(),
+    }
+    chosen = chance.sample(list(fields.items()), chance.randint(2, 4))
+    return {"n": number, **dict(chosen)}
+
+
+def joined(data: Any, how: str) -> Any:
+    return data.join(gm.read_json("other.jsonl"), on="key", how=how)
+
+
+UNEVEN_OPERATIONS: dict[str, Callable[[Any], Any]] = {
+    "select": lambda data: data.select("point", "n", "amount"),
+    "drop and rename": lambda data: data.drop("items").rename({"amount": "price", "n": "m"}),
+    "explode": lambda data: data.explode("items", keep_empty=True),
+    "unnest": lambda data: data.unnest("point", separator="_"),
+    "explode and unnest": lambda data: data.explode("items").unnest("items"),
+    "cast": lambda data: data.cast({"amount": float, "key": str}),
+    "sample": lambda data: data.sample(0.5, seed=2).drop("key"),
+    "row index": lambda data: data.with_row_index("number"),
+    **{f"{how} join": lambda data, how=how: joined(data, how) for how in ("inner", "left", "right", "full", "anti")},
+}
+
+
+@pytest.mark.one_version
+@pytest.mark.parametrize("name", UNEVEN_OPERATIONS)
+def test_uneven_rows_give_what_they_give_beside_a_function(name: str) -> None:
+    chance = chance_for(name)
+    Path("in.jsonl").write_text("".join(json.dumps(uneven_row(chance, n)) + "\n" for n in range(60)))
+    Path("other.jsonl").write_text('{"key": 1, "amount": 5}\n{"more": [1, 0.5], "key": 2}\n{"key": 7}\n')
+
+    result = UNEVEN_OPERATIONS[name](gm.read_json("in.jsonl"))
+    result.write_json("engine")
+    result.filter(lambda row: True).write_json("interpreter")
+    # The text also shows the order of the fields, and the types of the numbers.
+    lines = gm.read_text("engine").collect()
+    assert len(lines) > 10 and lines == gm.read_text("interpreter").collect()
+
+
 WITHOUT_FUNCTIONS = """
 import glob, os, sys
 import gristmill as gm
@@ -81,7 +133,12 @@ data.group_by("text").agg(total=("n", "sum"), kinds=("n", "count_distinct")).wri
 gm.read_parquet("large.parquet").with_row_index("number").cast({"n": float}).write_parquet("one row group")
 has_pyarrow = "pyarrow" in sys.modules
 
+uneven = gm.read_json("in.jsonl")
+uneven.explode("items").sample(0.9, seed=1).distinct(["n", "key"]).sort_by("n").drop("n").write_json("uneven")
+uneven.select("n", "key").join(uneven.rename({"n": "m"}), on="key").write_json("uneven pairs")
+gm.read_csv("joined").rename({"n": "m"}).write_csv("renamed", parts=2)
 data.explode("items").unnest("point").write_parquet("flat")
+uneven.unnest("point").write_json("uneven flat")
 print(has_pyarrow, [child for program in children(os.getpid()) for child in children(program)])
 """
 
@@ -92,6 +149,8 @@ def test_jobs_without_a_function_start_no_interpreter() -> None:
     pq.write_table(pa.Table.from_pylist(ROWS), "in.parquet")
     # Only one of its tasks gets rows.
     pq.write_table(pa.table({"n": range(400_000)}), "large.parquet", compression="none")
+    chance = chance_for("no interpreter")
+    Path("in.jsonl").write_text("".join(json.dumps(uneven_row(chance, n)) + "\n" for n in range(60)))
     with script(WITHOUT_FUNCTIONS) as process:
         output, _ = process.communicate()
     assert output == "False []\n"

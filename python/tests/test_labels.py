@@ -78,10 +78,37 @@ def test_arrays_pass_a_function_over_frames(as_table: bool, format_: str) -> Non
 def test_the_order_of_many_categories_is_not_lost() -> None:
     names = [f"category {n}" for n in reversed(range(1000))]
     rows = gm.from_list(pa.table({"kind": pa.DictionaryArray.from_arrays([0, 1], names, ordered=True)}))
-    with pytest.raises(gm.JobError, match=r"column kind has more than 4 KiB of ordered categories.*cast it to str"):
-        rows.repartition(2).write_parquet("out")
-    assert rows.cast({"kind": str}).repartition(2).count() == 2
-    assert rows.shuffle().to_arrow()["kind"].chunk(0).dictionary.to_pylist() == names
+    for result in (rows.repartition(2), rows.shuffle()):
+        assert result.to_arrow()["kind"].chunk(0).dictionary.to_pylist() == names
+
+
+@pytest.mark.parametrize("operation", ["copy", "sort", "join", "parts", "partition_by"])
+def test_inner_categories_keep_their_order(operation: str) -> None:
+    names = ["low", "unused", "high"]
+    sizes = pa.DictionaryArray.from_arrays(pa.array([2, None, 0, 2], pa.int8()), names, ordered=True)
+    columns = {
+        "n": [3, 1, 2, 1],
+        "struct": pa.StructArray.from_arrays([pa.array([1, 2, 3, 4], pa.decimal128(5, 1)), sizes], ["price", "size"]),
+        "list": pa.ListArray.from_arrays([0, 1, None, 1, 4], sizes),
+        "map": pa.MapArray.from_arrays([0, 1, 1, 3, 4], ["a", "b", "c", "d"], sizes),
+    }
+    table = pa.table(columns)
+    pq.write_table(table, "in.parquet", row_group_size=2)
+
+    rows = gm.read_parquet("in.parquet")
+    if operation == "sort":
+        rows = rows.sort_by("n")
+    if operation == "join":
+        rows = rows.join(gm.from_list(pa.table({"n": [1, 2, 3]})), on="n")
+    rows.write_parquet("out", **{"parts": {"parts": 2}, "partition_by": {"partition_by": "n"}}.get(operation, {}))
+
+    written = pq.read_table("out")
+    assert sorted(written.select(list(columns)).to_pylist(), key=repr) == sorted(table.to_pylist(), key=repr)
+    leaves = {"struct": lambda array: array.field("size"), "list": lambda array: array.values, "map": lambda array: array.items}
+    for name, leaf_of in leaves.items():
+        found = [leaf_of(chunk) for chunk in written[name].chunks]
+        assert all(leaf.type.ordered for leaf in found), name
+        assert all(leaf.dictionary.to_pylist() == names for leaf in found if leaf.null_count < len(leaf)), name
 
 
 def test_numbers_whose_order_the_file_has_lost_are_not_ordered() -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import gzip
 import os
 import warnings
@@ -10,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import gristmill as gm
+import pyarrow as pa
 import pytest
 
 
@@ -67,6 +69,19 @@ def test_a_chosen_number_of_parts_has_even_sizes_and_keeps_the_order(place: str)
     assert data.write_csv(f"{place}/out", parts=4).output.map(lambda row: int(row["value"])).collect() == list(range(1000, 2000))
     assert {os.path.getsize(f"{place}/out/{name}") for name in parts_of(f"{place}/out")} == {len("value\n") + 250 * 5}
     assert gm.from_list([]).write_text(f"{place}/none", parts=2).output.count() == 0 and len(parts_of(f"{place}/none")) == 2
+
+
+def test_a_table_is_cut_within_its_batches(place: str) -> None:
+    def sizes(data: Any, parts: int) -> list[int]:
+        return data.repartition(parts).map_batches(lambda batch: [len(batch)], size=10**6, format="pyarrow").collect()
+
+    pieces = [gm.from_list(pa.table({"n": range(start, end)}), parts=1) for start, end in [(0, 1), (1, 1), (1, 3), (3, 100)]]
+    assert sizes(functools.reduce(gm.Dataset.union, pieces), 4) == [25] * 4
+
+    table = pa.table({"n": range(300_000), "text": [f"{n:020}" for n in range(300_000)]})
+    large = gm.from_list(table, parts=3)
+    assert all(abs(size - 300_000 / 7) < 1000 for size in sizes(large, 7))
+    assert large.repartition(7).to_arrow().equals(table)
 
 
 CITIES = ["Oslo", "a/b=c%20 ?", "", None, "null", "..", "東京", "007"]

@@ -2,7 +2,10 @@
 //!
 //! An operator *declines* a batch that does not suit it, such as one that lacks a column. Its caller then looks at the
 //! rows one by one, to convert them in another way or to name the one at fault.
+//!
+//! If rows differ in their fields, `masked` applies the same operators, and keeps the mask in step.
 
+mod masked;
 mod sample;
 #[cfg(all(test, feature = "parquet"))]
 mod tests;
@@ -12,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Deserialize;
 
 use crate::error::Message;
-use crate::row::{Batch, Types};
+use crate::row::{Batch, Masked, Types};
 use sample::Sample;
 
 #[derive(Clone, Debug, Deserialize)]
@@ -51,6 +54,9 @@ pub enum Operator {
     Unnest {
         names: BTreeSet<String>,
         separator: Option<String>,
+        /// For masked rows: the fields of each struct that come first, and that a row gets even if it lacks them.
+        #[serde(default)]
+        certain_fields: BTreeMap<String, Vec<String>>,
     },
     /// Unless `is_strict`, a cell that does not fit its new type becomes null.
     Cast {
@@ -122,6 +128,48 @@ impl Chain {
         result
     }
 
+    /// Like [`Chain::apply`], for rows that differ in their fields. It calls `take` at most once.
+    ///
+    /// # Errors
+    /// See there.
+    pub fn apply_masked(&mut self, rows: Masked, take: impl FnOnce(&Masked) -> Result<(), Stop>) -> Result<(), Stop> {
+        // A row's values have no width, so a second cast must not see that of the first.
+        if self.operators().filter(|operator| matches!(operator, Operator::Cast { .. })).count() > 1 {
+            return Err(Stop::Declined);
+        }
+
+        let mut counts = Vec::new();
+        let mut result = rows;
+        for stage in &mut self.stages {
+            if result.batch.is_empty() {
+                break;
+            }
+            counts.push(result.batch.len() as u64);
+            result = masked::apply(stage, &result).ok_or(Stop::Declined)?;
+        }
+
+        if !result.batch.is_empty() {
+            take(&result)?;
+            self.has_rows_or_columns = true;
+        }
+        for (stage, count) in self.stages.iter_mut().zip(counts) {
+            stage.rows += count;
+        }
+        Ok(())
+    }
+
+    pub fn operators(&self) -> impl Iterator<Item = &Operator> {
+        self.stages.iter().map(|stage| &stage.operator)
+    }
+
+    /// The only columns of its input that can affect the result, if it begins by selecting them.
+    pub fn selected_columns(&self) -> Option<&[String]> {
+        match self.operators().find(|operator| !matches!(operator, Operator::Fill { .. }))? {
+            Operator::Select { names } => Some(names),
+            _ => None,
+        }
+    }
+
     /// The number of rows that each operator has got.
     pub fn row_counts(&self) -> Vec<u64> {
         self.stages.iter().map(|stage| stage.rows).collect()
@@ -173,6 +221,8 @@ fn apply(stages: &mut [Stage], batch: &Batch, take: &mut Take<'_>) -> Result<(),
 pub struct Piece {
     pub batch: Batch,
     pub is_last: bool,
+    /// The row of the input from which each row stems. `None` if that is the one with the same number.
+    sources: Option<Vec<u32>>,
 }
 
 impl Operator {
@@ -212,19 +262,22 @@ impl Stage {
             Operator::Fill { names } => fill(batch, names),
             Operator::Expect { names, types, .. } => is_expected(batch, names, types).then(|| batch.clone()),
             Operator::Explode { names, keeps_empty } => {
-                let (batch, is_last) = batch.explode(names, *keeps_empty, start)?;
-                return Some(Piece { batch, is_last });
+                let (batch, sources, is_last) = batch.explode(names, *keeps_empty, start)?;
+                return Some(Piece { batch, is_last, sources: Some(sources) });
             }
-            Operator::Unnest { names, separator } => {
+            Operator::Unnest { names, separator, .. } => {
                 has_all(batch, names.iter()).then(|| batch.unnest(names, separator.as_deref()))?
             }
             Operator::Cast { types, is_strict } => {
                 has_all(batch, types.0.keys()).then(|| batch.cast(&types.0, *is_strict))?
             }
             Operator::RowIndex { name, .. } => number(batch, name, self.first.checked_add(self.rows.into())?),
-            Operator::Sample { fraction, .. } => batch.only(&self.sample.as_mut()?.draw(batch.len(), *fraction)).ok(),
+            Operator::Sample { fraction, .. } => {
+                let chosen = self.sample.as_mut()?.draw(batch.len(), *fraction);
+                return Some(Piece { batch: batch.only(&chosen).ok()?, is_last: true, sources: Some(chosen) });
+            }
         };
-        Some(Piece { batch: result?, is_last: true })
+        Some(Piece { batch: result?, is_last: true, sources: None })
     }
 }
 

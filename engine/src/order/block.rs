@@ -84,7 +84,7 @@ impl Block {
         let mut batches = Vec::new();
         while !rest.is_empty() {
             let stream = read_numbers::<1>(&mut rest).ok_or(DAMAGED)?;
-            batches.push(Batch::read_arrow(stream.as_flattened())?);
+            batches.push(Batch::read_own_arrow(stream.as_flattened())?);
         }
 
         let mut block = Self { sample, keys, records, batches, ..Self::default() };

@@ -8,11 +8,13 @@
 //! 4. `part` is the reducer. Its `sorter` sorts in memory, or writes sorted `runs` and merges them.
 //!
 //! Blocks are `held` in memory while rows are chosen. Each step moves only row numbers, until a `window` has enough
-//! rows to copy each column once. A [join](crate::join) uses the same means.
+//! rows to copy each column once. A [join](crate::join) uses the same means, and [`even`] divides blocks without
+//! sorting them.
 
 mod block;
 mod divider;
 mod entries;
+pub mod even;
 mod held;
 mod items;
 mod part;

@@ -208,3 +208,83 @@ proptest! {
         }
     }
 }
+
+/// Stores the numbers from 0 on, in stretches of so many rows with so much padding: as batches and as records in turn.
+#[cfg(feature = "parquet")]
+fn numbered(stretches: &[(usize, usize)]) -> Vec<u8> {
+    let mut out = Vec::new();
+    let mut numbers = 0..;
+    for (n, (rows, padding)) in stretches.iter().enumerate() {
+        let padding = vec![0xf5; *padding];
+        if n % 2 == 1 {
+            for number in numbers.by_ref().take(*rows) {
+                records::write(&[&b"r"[..], &u32::to_le_bytes(number), &padding].concat(), &mut out);
+            }
+            continue;
+        }
+
+        let row = |number: u32| {
+            let padding = (b"padding".into(), Value::Bytes(padding[..].into()));
+            Value::Struct(vec![(b"n".into(), Value::Int(number.into())), padding])
+        };
+        let values: Vec<_> = std::iter::once(0).chain(numbers.by_ref().take(*rows)).map(row).collect();
+        let batch = Batch::of_rows(&values).unwrap().slice(1, *rows);
+        super::even::write_blocks(&batch, &mut Vec::new(), &mut out).unwrap();
+    }
+    out
+}
+
+/// The numbers in each of so many even parts, and how many batches without rows all have.
+#[cfg(feature = "parquet")]
+fn even_parts(dataset: &[u8], parts: u32) -> (Vec<Vec<u32>>, usize) {
+    let shares = crate::runner::shares::Shares { total: dataset.len() as u64, tasks: parts.into() };
+    let mut empty_batches = 0;
+    let numbers_of = |task: u32| {
+        let bytes = shares.read_by(task.into());
+        let read = records::FORMAT.cut(dataset, bytes.start as usize, bytes.end as usize);
+        let mut part = super::even::Part::new(task, parts);
+        part.set_position(read.start as u64, shares.total);
+
+        let mut numbers = Vec::new();
+        records::read(&run(part, &dataset[read]), |record| {
+            if Batch::is_stored(record) {
+                empty_batches += 1;
+            } else if Block::is_stored(record) {
+                for cell in Block::read(record).ok()?.whole_batch()?.cells(0).ok()? {
+                    let Value::Int(number) = cell else { return None };
+                    numbers.push(number as u32);
+                }
+            } else {
+                numbers.push(u32::from_le_bytes(*record[1..].first_chunk()?));
+            }
+            Some(())
+        })
+        .unwrap();
+        numbers
+    };
+
+    let numbers = (0..parts).map(numbers_of).collect();
+    (numbers, empty_batches)
+}
+
+#[cfg(feature = "parquet")]
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(24))]
+
+    #[test]
+    fn even_parts_have_each_row_once_and_in_order(
+        stretches in vec(prop_oneof![(0..4usize, 0..9usize), (0..3000usize, 0..600usize), (0..3usize, 0..1_500_000usize)], 0..7),
+        parts in 2..12u32,
+    ) {
+        let dataset = numbered(&stretches);
+        let (numbers, empty_batches) = even_parts(&dataset, parts);
+        let rows: usize = stretches.iter().map(|(rows, _)| rows).sum();
+        prop_assert_eq!(numbers.concat(), Vec::from_iter(0..rows as u32));
+        prop_assert_eq!(empty_batches, stretches.iter().step_by(2).filter(|(rows, _)| *rows == 0).count());
+
+        if dataset.len() < 2 << 20 {
+            let even = rows / parts as usize;
+            prop_assert!(numbers.iter().all(|part| part.len().abs_diff(even) <= 1));
+        }
+    }
+}

@@ -44,7 +44,7 @@ impl KeyedWriter {
     /// metadata is dropped.
     ///
     /// # Errors
-    /// Fails unless the batch [can be packed](Batch::can_be_packed).
+    /// Fails unless the batch [can be gathered](Batch::can_be_gathered).
     pub fn push(&mut self, batch: &Batch, keys: Items, out: &mut Vec<u8>) -> Result<(), String> {
         batch.check_depth()?;
         let held = Held::new(Block::of_batch(batch.without_metadata(), keys), self.blocks.last())?;

@@ -3,7 +3,7 @@
 //! A row is a [`Value::Struct`]. `stored` encodes rows between passes, `text` writes them as JSON or CSV, and `lines`
 //! does so for batches. `parquet` reads and writes Parquet files and Arrow batches. `schema` and `columns` infer a single type for each column.
 //! `cells` collects one column of a batch, and `column` reads one. `filter` selects rows, and `display` formats them for a terminal.
-//! `iso` parses dates and times, and `casts` converts cells. `stored_field` is a type in a plan.
+//! `masked` is a batch whose rows differ in their fields. `iso` parses dates and times, and `casts` converts cells. `stored_field` is a type in a plan.
 //! `docs/reference/formats.md` has the table of conversions.
 
 #![warn(missing_docs)]
@@ -18,6 +18,7 @@ mod filter;
 #[cfg(feature = "iso")]
 pub mod iso;
 pub(crate) mod lines;
+mod masked;
 #[cfg_attr(not(feature = "parquet"), path = "parquet/absent.rs")]
 pub(crate) mod parquet;
 mod parse;
@@ -38,7 +39,8 @@ pub use column::Column;
 pub use display::table;
 pub(crate) use filter::FolderColumn;
 pub use filter::{Condition, Operator, Scan};
-pub use parquet::{Batch, Unpacker};
+pub use masked::{Mask, Masked, Shape};
+pub use parquet::Batch;
 pub(crate) use stored_field::StoredField;
 pub use stored_field::Types;
 pub use zone::Zone;

@@ -90,6 +90,9 @@ impl Batch {
         self.check_depth()?;
         buffer.clear();
         buffer.push(BATCH);
+        if self.has_objects() {
+            buffer.push(WITH_OBJECTS);
+        }
         self.write_arrow(buffer)?;
         records::write(buffer, out);
         Ok(())
@@ -105,7 +108,10 @@ impl Batch {
     /// # Errors
     /// Fails if it is damaged.
     pub fn of_stored(record: &[u8]) -> Result<Self, String> {
-        Self::read_arrow(record.get(1..).unwrap_or_default())
+        match record {
+            [_, WITH_OBJECTS, stream @ ..] => Self::read_own_arrow(stream),
+            _ => Self::read_arrow(record.get(1..).unwrap_or_default()),
+        }
     }
 }
 
@@ -128,6 +134,8 @@ impl TypedRows for Batch {
 
 /// First byte of a stored batch. The rest is in Arrow's IPC format.
 const BATCH: u8 = b'A';
+/// Second byte of a stored batch that may have objects. A table from outside is stored without it.
+const WITH_OBJECTS: u8 = b'O';
 /// Tag of a struct, and so the first byte of every row. It is a control character, so that a row is not mistaken for
 /// text.
 const STRUCT: u8 = 1;

@@ -53,17 +53,29 @@ proptest! {
 
     #[test]
     #[cfg(feature = "parquet")]
-    fn packed_rows_give_their_batch_back(values in vec(values(), 1..4), copies in 1..4usize) {
+    fn columns_survive_being_stored(values in vec(values(), 1..4)) {
         let fields = (0..).zip(values).map(|(n, value)| (format!("c\0{n}").into_bytes().into(), value));
-        let rows = vec![Value::Struct(fields.collect()); copies];
-        let Some(batch) = Batch::of_rows(&rows) else { return Ok(()) };
-        let mut packed = Unpacker::default();
-        batch.pack(&mut |row| packed.push(&row.concat()).unwrap()).unwrap();
-        let again = packed.take(false).unwrap().remove(0);
-        prop_assert_eq!(again.columns(), batch.columns());
+        let Some(batch) = Batch::of_rows(&[Value::Struct(fields.collect())]) else { return Ok(()) };
         let stored = batch.columns().to_value();
         prop_assert_eq!(columns::Columns::of_value(&stored).map(|columns| columns.to_value()), Some(stored));
-        prop_assert_eq!(Vec::from_iter(again.rows()), Vec::from_iter(batch.rows()));
+    }
+
+    #[test]
+    #[cfg(feature = "parquet")]
+    fn masked_rows_are_given_back_unchanged(
+        rows in vec((proptest::collection::btree_map("[a-d]", values(), 0..4), any::<bool>()), 0..5),
+    ) {
+        let to_row = |(fields, is_reversed): (std::collections::BTreeMap<String, Value<'static>>, bool)| {
+            let mut fields: Vec<_> = fields.into_iter().map(|(name, cell)| (name.into_bytes().into(), cell)).collect();
+            if is_reversed {
+                fields.reverse();
+            }
+            Value::Struct(fields)
+        };
+
+        let rows: Vec<_> = rows.into_iter().map(to_row).collect();
+        let masked = Masked::of_rows(&rows).unwrap();
+        prop_assert_eq!(masked.rows().unwrap(), rows);
     }
 
     #[test]

@@ -225,6 +225,11 @@ impl<'w> Work<'w> {
         self.session.set_first_keys(first_keys);
     }
 
+    /// See [`Session::set_position`].
+    pub(crate) fn set_position(&mut self, position: u64, total: u64) {
+        self.session.set_position(position, total);
+    }
+
     /// See [`Session::set_scratch`].
     pub(crate) fn set_scratch(&mut self, scratch: &Arc<dyn Scratch>) {
         self.session.set_scratch(scratch);

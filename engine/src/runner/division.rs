@@ -1,7 +1,9 @@
 //! Settings and layouts that divide the input of a job of user code into map tasks.
 
+use std::ops::Range;
 use std::sync::atomic::AtomicBool;
 
+use super::shares::Shares;
 use crate::error::Error;
 use crate::graph::Pass;
 use crate::input::load::{Sources, Split};
@@ -80,6 +82,9 @@ pub enum Layout {
     /// Concatenates the datasets of a pass, and cuts them into tasks of even size. The number of tasks is either given,
     /// or derived from the total size.
     Even(Pass, Option<u32>),
+    /// Like `Even`, but each task also reads the records around its [share](Shares), and learns their
+    /// [position](super::Session::set_position).
+    Overlapping(Pass, u32),
 }
 
 /// The name of an input, and its length unless it is a pipe.
@@ -91,19 +96,35 @@ impl Layout {
         match self {
             Self::Divided => divided,
             Self::JoinsFiles => joined(divided, inputs, bytes),
-            Self::Even(pass, tasks) => {
-                let mut order = Vec::new();
-                for (number, &(name, len)) in (0..).zip(inputs) {
-                    let dataset = pass.dataset_of(name);
-                    order.push((dataset, number, len));
-                }
-                compact::sort_by(&mut order, |a, b| a.cmp(b));
-
-                let lengths: Vec<_> = order.iter().map(|(_, number, len)| (*number, len.unwrap_or(0))).collect();
-                even(&lengths, *tasks, bytes)
+            Self::Even(pass, tasks) => even(&in_order(pass, inputs), *tasks, bytes),
+            Self::Overlapping(pass, tasks) => {
+                let inputs = in_order(pass, inputs);
+                let shares = Shares { total: total_len(&inputs), tasks: (*tasks).into() };
+                cut(&inputs, (0..shares.tasks).map(|task| shares.read_by(task)))
             }
         }
     }
+}
+
+/// The number and the length of each input, in the order of the datasets of a pass.
+fn in_order(pass: &Pass, inputs: &[Listed<'_>]) -> Vec<(u32, u64)> {
+    let mut order = Vec::new();
+    for (number, &(name, len)) in (0..).zip(inputs) {
+        order.push((pass.dataset_of(name), number, len));
+    }
+    compact::sort_by(&mut order, |a, b| a.cmp(b));
+    order.iter().map(|(_, number, len)| (*number, len.unwrap_or(0))).collect()
+}
+
+fn total_len(inputs: &[(u32, u64)]) -> u64 {
+    inputs.iter().map(|(_, len)| len).sum()
+}
+
+/// The bytes before an input in the concatenated datasets of a pass, and the bytes of all.
+pub(super) fn position_of(input: u32, pass: &Pass, inputs: &[Listed<'_>]) -> (u64, u64) {
+    let inputs = in_order(pass, inputs);
+    let earlier = inputs.iter().take_while(|(number, _)| *number != input);
+    (earlier.map(|(_, len)| len).sum(), total_len(&inputs))
 }
 
 /// Joins neighbouring files of at most a quarter of `bytes` into tasks of up to `bytes`.
@@ -136,40 +157,36 @@ fn joined(divided: Vec<Vec<Split>>, inputs: &[Listed<'_>], bytes: u64) -> Vec<Ve
 /// Concatenates the inputs, and cuts them into tasks of `bytes` bytes, as a single input would be cut.
 pub(super) fn concatenated(inputs: &[Listed<'_>], bytes: u64) -> Vec<Vec<Split>> {
     let lengths: Vec<_> = (0..).zip(inputs).map(|(number, (_, len))| (number, len.unwrap_or(0))).collect();
-    let total: u64 = lengths.iter().map(|(_, len)| len).sum();
+    let total = total_len(&lengths);
     let count = total.div_ceil(bytes).max(1);
-    cut(&lengths, count, |task| total.min(task.saturating_mul(bytes)))
+    let border = |task: u64| total.min(task.saturating_mul(bytes));
+    cut(&lengths, (0..count).map(|task| border(task)..border(task + 1)))
 }
 
 /// Concatenates the inputs, each given as its number and length, and cuts them into tasks of equal size.
 fn even(inputs: &[(u32, u64)], tasks: Option<u32>, bytes: u64) -> Vec<Vec<Split>> {
-    let total: u64 = inputs.iter().map(|(_, len)| len).sum();
-    let count = tasks.map_or(total.div_ceil(bytes), u64::from).max(1);
-    cut(inputs, count, |task| (u128::from(total) * u128::from(task) / u128::from(count)) as u64)
+    let total = total_len(inputs);
+    let shares = Shares { total, tasks: tasks.map_or(total.div_ceil(bytes), u64::from).max(1) };
+    cut(inputs, (0..shares.tasks).map(|task| shares.share(task)))
 }
 
-/// Cuts the concatenated inputs into `count` tasks, each of which begins at its `border`. Every task gets at least one
-/// range, even if it is empty.
-fn cut(inputs: &[(u32, u64)], count: u64, border: impl Fn(u64) -> u64) -> Vec<Vec<Split>> {
-    // The inputs that are not fully assigned yet, and the total length of the inputs before them.
-    let mut remaining = inputs;
-    let mut input_start = 0;
-    let task = |n| {
-        let mut position = border(n);
-        let end = border(n + 1);
+/// Gives each task its bytes of the concatenated inputs. Every task gets at least one range, even if it is empty.
+fn cut(inputs: &[(u32, u64)], tasks: impl Iterator<Item = Range<u64>>) -> Vec<Vec<Split>> {
+    let mut placed = Vec::new();
+    let mut offset = 0;
+    for (input, len) in inputs.iter().filter(|(_, len)| *len > 0) {
+        placed.push((*input, offset..offset + len));
+        offset += len;
+    }
+
+    let splits_of = |wanted: Range<u64>| {
+        let first = placed.partition_point(|(_, bytes)| bytes.end <= wanted.start);
         let mut splits = Vec::new();
-        while let [(input, len), rest @ ..] = remaining
-            && position < end
+        for (input, bytes) in placed[first..].iter().take_while(|(_, bytes)| bytes.start.max(wanted.start) < wanted.end)
         {
-            let next = end.min(input_start + len);
-            if position < next {
-                splits.push(Split { input: *input, start: position - input_start, end: next - input_start });
-            }
-            if next == input_start + len {
-                remaining = rest;
-                input_start = next;
-            }
-            position = next;
+            let start = wanted.start.saturating_sub(bytes.start);
+            let end = wanted.end.min(bytes.end) - bytes.start;
+            splits.push(Split { input: *input, start, end });
         }
 
         if splits.is_empty()
@@ -179,7 +196,7 @@ fn cut(inputs: &[(u32, u64)], count: u64, border: impl Fn(u64) -> u64) -> Vec<Ve
         }
         splits
     };
-    (0..count).map(task).collect()
+    tasks.map(splits_of).collect()
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use super::checkpoint::{Checkpoint, Kept};
 use super::code::UserCodeRun;
 use super::division::{self, Division, Layout, Listed};
-use super::splits::{Local, Splits, TaskSplits};
+use super::splits::{self, Local, Splits, TaskSplits};
 use super::text::{AfterSort, Shape, ShuffleApp};
 use super::{Runner, Stage, packed, ties};
 use crate::app::Format;
@@ -253,7 +253,7 @@ impl RunnerJob {
         if parts == 0 || parts > MAX_PARTS {
             return fail(format!("the number of reducers must be 1 to {MAX_PARTS}, not {parts}"));
         }
-        if matches!(self.layout, Layout::Even(_, Some(parts)) if parts > MAX_PARTS) {
+        if matches!(self.layout, Layout::Even(_, Some(parts)) | Layout::Overlapping(_, parts) if parts > MAX_PARTS) {
             return fail(format!("a result may have at most {MAX_PARTS} parts"));
         }
 
@@ -307,12 +307,7 @@ impl RunnerJob {
         let bytes = bytes.max(min_task_bytes(total));
 
         let divided = self.division.divide(sources, bytes, stop)?;
-        let mut inputs = Vec::new();
-        for (name, input) in sources.names.iter().zip(&sources.inputs) {
-            let len = if input.source.is_rereadable() { Some(input.len) } else { None };
-            inputs.push((name.as_str(), len));
-        }
-        Ok(self.arranged(divided, &inputs, bytes))
+        Ok(self.arranged(divided, &splits::listed(sources), bytes))
     }
 
     /// The first key of each part except the first. Empty unless the job has a survey.

@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use super::attempt::{Work, until_done};
 use super::checkpoint::{self, KeptTask, Outcome};
 use super::code::{PerPart, RunPart, UserCodeRun, resolve_failure, stash_failure, write_to};
+use super::division::{self, Layout};
 use super::packed::{pack, whole_records};
 use super::processed::Processed;
 use super::slices::{self, Mapping, Slice};
@@ -248,6 +249,12 @@ impl<'m> Mapped<'m> {
                 }
 
                 current_block.set((offset.saturating_sub(start), work.given()));
+                if work.given() == 0
+                    && let Layout::Overlapping(pass, _) = &code.job.layout
+                {
+                    let (input_start, total) = division::position_of(input_id, pass, &self.input.listed());
+                    work.set_position(input_start + offset, total);
+                }
                 let sent = work.give(bytes, &mut take_output);
                 sent.map_err(|error| stash_failure(error, &mut failed))
             });

@@ -37,6 +37,7 @@ mod open_files;
 pub mod packed;
 mod processed;
 mod quicksort;
+pub(crate) mod shares;
 mod slices;
 mod splits;
 mod text;
@@ -358,6 +359,11 @@ pub trait Session {
     /// Tells a mapper, before its first input, the first key of each part except the first, if its job samples them.
     fn set_first_keys(&mut self, first_keys: &[Vec<u8>]) {
         let _ = first_keys;
+    }
+
+    /// Tells a mapper of [`Layout::Overlapping`], before its first input, where that begins in the `total` bytes of all.
+    fn set_position(&mut self, position: u64, total: u64) {
+        let _ = (position, total);
     }
 
     /// Tells a reducer or a combiner, before its first input, where it may create temporary files.

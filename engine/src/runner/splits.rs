@@ -2,6 +2,7 @@
 
 use std::sync::atomic::AtomicBool;
 
+use super::division::Listed;
 use super::text::{MapperInput, PairFields, lines};
 use crate::error::{Error, Message};
 use crate::format::BYTE_ORDER_MARK;
@@ -41,6 +42,9 @@ pub(super) type Give<'g> = dyn Fn(&mut Vec<(InputId, BadRecord)>, &mut TakeBlock
 pub(crate) trait Splits: Sync {
     /// The names of all inputs of the job, in order.
     fn names(&self) -> &[String];
+
+    /// These names, with the lengths of the inputs.
+    fn listed(&self) -> Vec<Listed<'_>>;
 
     /// Number of splits.
     fn count(&self) -> u32;
@@ -91,9 +95,21 @@ pub(crate) struct Local<'l> {
     pub(crate) splits: &'l [Vec<Split>],
 }
 
+pub(super) fn listed(sources: &Sources) -> Vec<Listed<'_>> {
+    let mut inputs = Vec::new();
+    for (name, input) in sources.names.iter().zip(&sources.inputs) {
+        let len = if input.source.is_rereadable() { Some(input.len) } else { None };
+        inputs.push((name.as_str(), len));
+    }
+    inputs
+}
+
 impl Splits for Local<'_> {
     fn names(&self) -> &[String] {
         &self.sources.names
+    }
+    fn listed(&self) -> Vec<Listed<'_>> {
+        listed(self.sources)
     }
     fn count(&self) -> u32 {
         self.splits.len() as u32
@@ -144,6 +160,9 @@ pub(crate) struct TaskSplits<'t> {
 impl Splits for TaskSplits<'_> {
     fn names(&self) -> &[String] {
         self.input.names()
+    }
+    fn listed(&self) -> Vec<Listed<'_>> {
+        self.input.listing.iter().map(|object| (object.name.as_str(), Some(object.len))).collect()
     }
     fn count(&self) -> u32 {
         self.splits.len() as u32

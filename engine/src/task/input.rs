@@ -33,7 +33,7 @@ const STORED_HEADER_BYTES: u64 = 1 << 20;
 /// The input of a task.
 pub(crate) struct TaskInput<'t> {
     objects: &'t dyn Objects,
-    listing: &'t [Object],
+    pub(crate) listing: &'t [Object],
     names: Vec<String>,
     ranges: &'t [Range],
     reading: ReadOptions,

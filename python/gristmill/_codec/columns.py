@@ -12,6 +12,7 @@ from itertools import islice, repeat
 from operator import add
 from typing import Any, Callable, Iterable, Iterator
 
+from gristmill._codec import tags
 from gristmill._codec.moments import moments_in, spans_of
 from gristmill._codec.types import EPOCH, UTC_EPOCH
 
@@ -63,12 +64,14 @@ def decimals(numbers: Any, places: int) -> Iterable[Decimal]:
 def cells_of(form: str, data: Any) -> Any:
     """Decodes a column.
 
-    `form` is "" for a list, "s" for strings, "f" for floats, "d" for date ordinals, and "l" or "z"
-    for microseconds without a zone or in UTC. For another zone it is "Z" and the zone's name, and
-    for Decimals the number of places. Any other form means integers.
+    `form` is "" for a list, "o" for objects, "s" for strings, "f" for floats, "d" for date
+    ordinals, and "l" or "z" for microseconds without a zone or in UTC. For another zone it is "Z"
+    and the zone's name, and for Decimals the number of places. Any other form means integers.
     """
     if form == "":
         return data
+    if form == "o":
+        return tags.loads(data)
     if form == "s":
         text = data.decode("utf-8", "surrogateescape")
         # Each string ends with a NUL, so the last piece is empty.

@@ -39,7 +39,6 @@ from gristmill._codec.series import cells_of, is_pandas_array, is_series
 from gristmill._codec.tables import Unsettled, distinct_names, is_table, records_of
 from gristmill._codec.types import NUMPY_TIME_KINDS
 from gristmill._script.failures import UserError
-from gristmill._script.user_warnings import note
 from gristmill._script.values import IMMUTABLE
 
 if TYPE_CHECKING:
@@ -76,7 +75,7 @@ def batches_of(
     if is_pandas:
         table = from_frame(table, keeps_rows, like)
     elif cls is Unsettled:
-        table = settled(table, keeps_rows, warns=True)
+        table = settled(table, keeps_rows)
     elif is_polars:
         # Arrow has no equivalent of Python objects or 128-bit integers.
         dtypes = str(table.dtypes)
@@ -197,7 +196,7 @@ def has_come_in(like: pa.Schema | None, field: pa.Field) -> bool:
     return original is not None and may_have_become(original, field.type)
 
 
-def settled(table: Unsettled, keeps_rows: bool, warns: bool = False) -> pa.RecordBatch | None:
+def settled(table: Unsettled, keeps_rows: bool) -> pa.RecordBatch | None:
     """Gives a type to the columns of Python values.
 
     Returns None if there is no such type or, with `keeps_rows`, if it would change a value.
@@ -216,11 +215,6 @@ def settled(table: Unsettled, keeps_rows: bool, warns: bool = False) -> pa.Recor
             return None
 
         if keeps_rows and not survive_round_trip(cells) and not are_same(as_list(column), cells):
-            if warns:
-                note(
-                    "stores whole rows as Python's values, and so loses their types, "
-                    f"because Arrow would change the column {name!r}"
-                )
             return None
 
         # pyarrow splits a column of more than 2 GiB.

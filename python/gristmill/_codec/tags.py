@@ -8,6 +8,7 @@ run in C.
 from __future__ import annotations
 
 import marshal
+import pickle
 from collections import defaultdict
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
@@ -215,6 +216,8 @@ def precise_values(tag: bytes, counts: list[int]) -> Iterator[Any]:
 def values_of(tag: bytes, contents: Iterable[Any]) -> Iterator[Any]:
     if tag == b"m":
         return map(Decimal, contents)
+    if tag == b"o":
+        return (pickle.loads(content)[0] for content in contents)
     if tag == b"u":
         from uuid import UUID
 

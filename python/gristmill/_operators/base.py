@@ -132,6 +132,9 @@ class Operator(Writer):
     def begin(self) -> None:
         """Sets up the state for a task."""
 
+    def write_view(self, view: View) -> None:
+        self.write(view.records(self.task.streams))
+
     def end_input_frame(self, length: int) -> None:
         self.out.end_input_frame(length)
 

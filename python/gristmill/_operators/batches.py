@@ -13,8 +13,9 @@ from gristmill._codec import arrow, libraries, schemas
 from gristmill._codec.array_columns import holds_arrays
 from gristmill._codec.batches import Empty, Rebatcher, formatted
 from gristmill._codec.casts import cast, typed_column
+from gristmill._codec.cells import survive_round_trip
 from gristmill._codec.schemas import Columns
-from gristmill._codec.tables import FailedRow, Whole, as_arrow, as_row
+from gristmill._codec.tables import FailedRow, Unsettled, Whole, as_arrow, as_row
 from gristmill._operators.base import Beginning, Each, Operator
 from gristmill._operators.ends import End
 from gristmill._script.context import Scope
@@ -67,6 +68,7 @@ class Batches(Operator):
         # its assignment comes last and wins.
         self.task.position.batcher = self
         self.keeps_tables = self.takes_tables and self.out.keeps_tables
+        self.keeps_rows = self.out.keeps_cells
 
     def write(self, records: Records) -> None:
         records = iter(records)
@@ -80,6 +82,10 @@ class Batches(Operator):
             self.send()
 
     def write_view(self, view: View) -> None:
+        if self.out.keeps_cells and would_change(view):
+            return self.write(view.records(self.task.streams))
+
+        view = view.with_objects(self.task.streams)
         # A table would give later functions over rows lists in place of arrays.
         has_arrays = any(map(holds_arrays, view.computed_columns().values()))
         must_stay_rows = has_arrays and not self.keeps_tables
@@ -154,6 +160,15 @@ class Batches(Operator):
     def call_empty(self) -> None:
         if self.empty is not None and self.out.keeps_tables:
             self.out.write([Empty(self.empty)])
+
+
+def would_change(view: View) -> bool:
+    """Whether a table would change a cell of this view, apart from the arrays of a function."""
+    if view.names_of_objects():
+        return True
+
+    computed = view.computed_columns().values()
+    return not all(holds_arrays(cells) or survive_round_trip(cells) for cells in computed)
 
 
 class Marked(Beginning):
@@ -249,6 +264,7 @@ class MapBatches(Each):
 
     def begin(self) -> None:
         self.keeps_tables = self.out.keeps_tables
+        self.keeps_cells = self.function.column is not None and self.out.keeps_rows
 
     def apply(self, batches: Records) -> Iterator[Record]:
         function = self.function.call
@@ -310,6 +326,7 @@ class Unpack(Operator):
 
     def begin(self) -> None:
         self.keeps_tables = self.out.keeps_tables
+        self.keeps_rows = self.out.keeps_rows or not self.out.takes_tables
 
         # The key columns of the next operator, if that sorts these results.
         self.sort_keys: list[str] = []
@@ -339,12 +356,15 @@ class Unpack(Operator):
                 if self.out.takes_tables and type(table) is not list:
                     batches = libraries.batches_of(table, self.out.keeps_rows, like)
 
-                if batches is None:
-                    libraries.refuse_lost_order(table, self.sort_keys)
-                    self.out.write(libraries.returned_records(table, like))
-                else:
+                if batches is not None:
                     for batch in batches:
                         self.out.write_table(batch, is_borrowed=True)
+                elif type(table) is Unsettled and self.out.takes_tables and self.out.keeps_rows:
+                    for view in View.from_table(table.batch, table.cells):
+                        self.out.write_view(view)
+                else:
+                    libraries.refuse_lost_order(table, self.sort_keys)
+                    self.out.write(libraries.returned_records(table, like))
 
 
 class Examples(Batches):

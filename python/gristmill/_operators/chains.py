@@ -92,6 +92,7 @@ class Call(Each):
         self.attempts.complete_skip = self.complete_skip
         self.callers = [self.attempts]
         self.keeps_tables = self.is_batched and self.out.keeps_tables
+        self.keeps_cells = function.column is not None and self.out.keeps_rows
 
     def complete_skip(self, skip: Skip) -> Skip:
         """Gives the current record, which was skipped, the columns that were not sent."""
@@ -205,7 +206,7 @@ def chained(chain: Chain, task: Task, out: Writer) -> Writer:
 
 def start_stage(chain: Chain, positions: list[int], task: Task, next_link: Writer) -> Writer:
     """Starts the operators at these positions, and returns the link that feeds them."""
-    link = next_link
+    link: Writer = next_link
     started: list[Each] = []
     for position in reversed(positions):
         link = chain.operators[position].started(task, link)
@@ -218,9 +219,11 @@ def start_stage(chain: Chain, positions: list[int], task: Task, next_link: Write
     window = window_for(chain, positions, task, started, next_link)
     if chain.actor_config:
         task.flows.append(StageCount(window, positions[0], started).flows)
+    link = window
     if task.limit:
-        return with_limit(window, task, task.limit, may_cost(started[0].function_with_options))
-    return window
+        link = with_limit(window, task, task.limit, may_cost(started[0].function_with_options))
+    link.keeps_cells = started[0].keeps_cells
+    return link
 
 
 def with_limit(window: Window, task: Task, limit: Limit, is_costly: bool) -> Writer:

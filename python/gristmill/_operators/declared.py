@@ -102,6 +102,7 @@ class RequiredParts(Operator):
     def begin(self) -> None:
         self.returns = Returns(self.columns, is_whole_row=False)
         self.keeps_tables = self.out.keeps_tables
+        self.keeps_rows = self.out.keeps_rows
 
     def write(self, results: Records) -> None:
         self.out.write(self.checked(results))

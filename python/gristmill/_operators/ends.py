@@ -10,6 +10,7 @@ from typing import Any, Iterable, Iterator, Sequence
 from gristmill._codec.cells import as_numbers, packable, survive_round_trip
 from gristmill._codec.keys import as_tuples, class_with_custom_order, encode_key, is_hashable
 from gristmill._codec.nearest import as_rows
+from gristmill._codec.objects import dump_objects
 from gristmill._codec.tables import as_row, missing_column
 from gristmill._codec.tags import with_tags
 from gristmill._codec.types import UnsupportedValue
@@ -19,6 +20,9 @@ from gristmill._script.values import PLAIN
 from gristmill._task.frames import Up
 from gristmill._task.views import View
 from gristmill._task.writer import Record, Records, Table
+
+# The ends whose records only later tasks read.
+READ_BY_TASKS = ("batches", "rows", "side", "keys", "order", "groups", "shuffle")
 
 
 class End(Each):
@@ -47,6 +51,11 @@ class End(Each):
         self.keeps_rows = keeps_rows
         self.uses_random_numbers = "shuffle" in end
         self.depends_on_task_boundaries = self.uses_random_numbers
+        if not needs_keys:
+            self.route = {"allows_absent_keys": True}
+
+        kind = end if isinstance(end, str) else next(iter(end))
+        self.stores_objects = keeps_rows and kind in READ_BY_TASKS
 
     def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
         if self.has_needed_columns(batch.schema.names):
@@ -56,6 +65,9 @@ class End(Each):
             self.write(as_rows(batch))
 
     def write_view(self, view: View) -> None:
+        streams = self.task.streams
+        view = view.with_objects(streams, names=self.keys if self.stores_objects else None)
+
         columns: dict[str, object] = {}
         for name, column in view.columns.items():
             if isinstance(column, int):
@@ -70,10 +82,10 @@ class End(Each):
         lacks_cells = None in columns.values() or not self.has_needed_columns(columns)
         lacks_keys = bool(view.keys) and not keys
         if lacks_cells or lacks_keys:
-            return self.write(view.records(self.task.streams))
+            return self.write(view.records(streams))
 
         self.out.flush()
-        self.task.streams.write(Up.VIEW, view.encoded(columns, keys))
+        streams.write(Up.VIEW, view.encoded(columns, keys))
 
     def has_needed_columns(self, names: Iterable[str]) -> bool:
         needed = {*self.columns, *self.keys}
@@ -82,8 +94,8 @@ class End(Each):
     def column_of(self, name: str, cells: list[Any]) -> object:
         """Encodes a column that a function has produced.
 
-        Returns None if the values will be read back into Python, and a round trip through Arrow
-        would change them.
+        If the values will be read back into Python, and a round trip through Arrow would change
+        them, they are stored as objects. Returns None if that is not possible.
         """
         if not self.keeps_rows:
             numbers = as_numbers(cells, self.stacks)
@@ -92,8 +104,10 @@ class End(Each):
 
         is_read_back = self.keeps_rows or self.end == "stream"
         if is_read_back and not survive_round_trip(cells):
-            writes_table = isinstance(self.end, dict) and "table" in self.end
-            if not writes_table:
+            if self.stores_objects and name not in self.keys:
+                return dump_objects(cells)
+
+            if self.stores_objects or self.end == "stream":
                 note(
                     "stores whole rows as Python's values, and so loses their types, "
                     f"because Arrow would change the column {name!r}"

@@ -26,6 +26,7 @@ class Copying(Writer):
         self.takes_tables = out.takes_tables
         self.keeps_rows = out.keeps_rows
         self.keeps_tables = out.keeps_tables
+        self.keeps_cells = out.keeps_cells
         self.is_shuffled = out.is_shuffled
 
     def write(self, records: Records) -> None:

@@ -33,19 +33,15 @@ class Side(ByColumns):
         """
         super().__init__({"side": keys}, keys=keys, needs_keys=needs_keys)
         self.names: set[str] = set()
-        self.known_names = columns
-        self.route = {"needed": "firsts"} if only_filters else {"announces_columns": bool(columns)}
+        if only_filters:
+            self.route = {**self.route, "needed": "firsts"}
+        elif columns:
+            self.route = {**self.route, "announced_columns": list(columns)}
 
     @classmethod
     def of(cls, keys: list[str], needs_keys: bool, columns: Sequence[str]) -> Side:
         """Passes only the arguments that are needed, because they identify saved calls."""
         return cls(keys) if needs_keys and not columns else cls(keys, needs_keys, columns)
-
-    def flush(self) -> None:
-        if not self.names.issuperset(self.known_names):
-            self.names.update(self.known_names)
-            self.out.write([(None, dict.fromkeys(self.known_names))])
-        super().flush()
 
     def apply(self, records: Records) -> Iterator[Record]:
         names = self.names

@@ -8,7 +8,7 @@ Error messages read the record from the local variable `record`.
 
 from __future__ import annotations
 
-from itertools import zip_longest
+from itertools import groupby, islice, zip_longest
 from typing import TYPE_CHECKING, Any, Iterable, Iterator, Mapping, Sequence
 
 from gristmill._codec import arrow, conversions, nested, schemas
@@ -17,7 +17,7 @@ from gristmill._codec.cells import survive_round_trip
 from gristmill._codec.conversions import Target
 from gristmill._codec.nearest import as_rows
 from gristmill._codec.schemas import Columns
-from gristmill._codec.tables import fields_of
+from gristmill._codec.tables import Unsettled, fields_of
 from gristmill._codec.types import is_missing, is_record
 from gristmill._codec.values import copies
 from gristmill._operators.base import Operator
@@ -66,30 +66,67 @@ class Reshaping(Operator):
         if len(view) == 0:
             view = with_empty_columns(view, self.names)
 
-        batch = self.batch_of(view, self.declared)
-        if batch is None:
-            return self.write(view.records(self.task.streams))
-        self.write_table(batch)
+        streams = self.task.streams
+        original = view.with_objects(streams)
+        view, declared = self.prepared(original)
 
-    def batch_of(self, view: View, declared: Columns) -> pa.RecordBatch | None:
-        """The view as a table, or None if Arrow would change what a function has returned."""
+        # The cells that Arrow would change stay here, and the table gets their indexes instead.
+        columns = dict(view.columns)
+        objects = {}
+        for name, cells in view.computed_columns().items():
+            if self.keeps_rows and name not in declared and not survive_round_trip(cells):
+                columns[name], objects[name] = self.set_aside(name, cells)
+
+        batch = None
+        if None not in objects.values():
+            batch = self.table_of(View(view.source, view.numbers, columns), declared)
+
+        if batch is None:
+            self.write(original.records(streams))
+        elif not objects:
+            self.write_table(batch)
+        else:
+            self.write_with_objects(batch, objects)
+
+    def prepared(self, view: View) -> tuple[View, Columns]:
+        """The view that becomes a table, and its columns whose types are declared."""
+        return view, self.declared
+
+    def set_aside(self, name: str, cells: list[Any]) -> tuple[list[Any], list[Any] | None]:
+        """A column of indexes that stands for these cells, and the objects that it refers to.
+
+        There are no objects if the rows must be reshaped one by one.
+        """
+        if name not in self.names:
+            return list(range(len(cells))), cells
+
+        if self.out.takes_tables:
+            note(
+                "turns whole rows into Python's values, and so loses their types, "
+                f"because Arrow would change the column {name!r}"
+            )
+        return cells, None
+
+    def table_of(self, view: View, declared: Columns) -> pa.RecordBatch | None:
         if not arrow.is_installed():
             return None
-
-        for name, cells in view.computed_columns().items():
-            must_survive = self.keeps_rows and name not in declared
-            if must_survive and not survive_round_trip(cells):
-                if self.out.takes_tables:
-                    note(
-                        "turns whole rows into Python's values, and so loses their types, "
-                        f"because Arrow would change the column {name!r}"
-                    )
-                return None
 
         try:
             return view.to_arrow(self.task.streams, stacks=False, known=declared)
         except (TypeError, ValueError):
             return None
+
+    def write_with_objects(self, batch: Table, objects: Mapping[str, Any]) -> None:
+        require(self.names, dict.fromkeys(batch.schema.names))
+        pickers = {name: Picker(cells) for name, cells in objects.items()}
+        for result in self.batches_from(batch):
+            cells = {name: pick(result[name].to_pylist()) for name, pick in pickers.items()}
+            if not self.out.takes_tables:
+                self.out.write(Unsettled(result, cells).rows())
+                continue
+
+            for view in View.from_table(result, cells):
+                self.out.write_view(view)
 
     def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
         require(self.names, dict.fromkeys(batch.schema.names))
@@ -98,6 +135,29 @@ class Reshaping(Operator):
                 self.out.write_table(result, is_borrowed)
             else:
                 self.out.write(as_rows(result))
+
+
+class Picker:
+    """Looks up objects by ascending indexes. A later function may mutate a cell, so each row that
+    repeats an index gets a copy.
+    """
+
+    def __init__(self, objects: list[Any]) -> None:
+        self.objects = objects
+
+    def __call__(self, indexes: list[int | None]) -> list[Any]:
+        cells: list[Any] = []
+        runs = [(index, len(list(run))) for index, run in groupby(indexes)]
+        for index, count in runs[:-1]:
+            cells += copies(self.object_at(index), count)
+
+        # The next batch may repeat the last index, and needs the original.
+        for index, count in runs[-1:]:
+            cells += islice(copies(self.object_at(index), count + 1), count)
+        return cells
+
+    def object_at(self, index: int | None) -> Any:
+        return None if index is None else self.objects[index]
 
 
 class Explode(Reshaping):
@@ -128,6 +188,22 @@ class Explode(Reshaping):
         for new_row, cells in zip(rows, new_cells):
             new_row.update(zip(self.names, cells))
             yield new_row
+
+    def set_aside(self, name: str, cells: list[Any]) -> tuple[list[Any], list[Any] | None]:
+        if name not in self.names:
+            return super().set_aside(name, cells)
+
+        items: list[Any] = []
+        indexes = []
+        for cell in cells:
+            start = len(items)
+            try:
+                items.extend(items_in(name, cell))
+            except TypeError:
+                # The rows raise it again, with the record at fault.
+                return cells, None
+            indexes.append(list(range(start, len(items))))
+        return indexes, items
 
     def in_engine(self) -> EngineOperator:
         return {"explode": {"names": self.names, "keeps_empty": bool(self.keeps_empty)}}
@@ -178,7 +254,8 @@ class Unnest(Reshaping):
         }
 
     def in_engine(self) -> EngineOperator:
-        return {"unnest": {"names": self.names, "separator": self.separator}}
+        settings = {"names": self.names, "separator": self.separator, "certain_fields": self.fields}
+        return {"unnest": settings}
 
     def batches_from(self, batch: pa.RecordBatch) -> Iterator[pa.RecordBatch]:
         # The engine would only decline a wrong type or a repeated name, without a reason.
@@ -235,18 +312,20 @@ class CastColumns(Reshaping):
             return None
         return pyarrow.concat_arrays([result[0] for result in results])
 
-    def batch_of(self, view: View, declared: Columns) -> pa.RecordBatch | None:
-        if not self.has_types():
-            return None
+    def write_view(self, view: View) -> None:
+        if self.has_types():
+            super().write_view(view)
+        else:
+            self.write(view.records(self.task.streams))
 
+    def prepared(self, view: View) -> tuple[View, Columns]:
         # Cast the results of a function first, because Arrow may not hold them as they are.
         columns = dict(view.columns)
         for name, cells in view.computed_columns().items():
             if name in self.converters:
                 columns[name] = list(map(self.converters[name], cells))
 
-        converted = View(view.source, view.numbers, columns)
-        return super().batch_of(converted, {**declared, **self.columns})
+        return View(view.source, view.numbers, columns), {**self.declared, **self.columns}
 
     def batches_from(self, batch: pa.RecordBatch) -> list[pa.RecordBatch]:
         for name, target in self.targets.items():

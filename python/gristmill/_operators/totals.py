@@ -75,6 +75,7 @@ class Totals(Operator):
             return self.write(view.records(streams))
 
         view = View(view.source, view.numbers, {name: view.columns[name] for name in names})
+        view = view.with_objects(streams)
         computed = view.computed_columns()
         # Arrow would change some cells, as it turns 1 into 1.0 beside a float.
         if not all(map(survive_round_trip, computed.values())):

@@ -16,7 +16,6 @@ from collections import deque
 from itertools import islice, takewhile
 from typing import Any, Iterable, Iterator, Sequence
 
-from gristmill._codec import arrow
 from gristmill._codec.cells import are_same, estimated_bytes
 from gristmill._codec.detached import detached
 from gristmill._operators.base import Beginning, Operator
@@ -190,9 +189,8 @@ class Open(Beginning):
         return records
 
     def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
-        for stream in arrow.streams_of(batch):
-            source = Source.from_stream(stream.to_pybytes())
-            self.write_view(View.from_source(source))
+        for view in View.from_table(batch, cells={}):
+            self.write_view(view)
 
     def write_view(self, view: View) -> None:
         cursor = self.cursor
@@ -232,6 +230,7 @@ class Open(Beginning):
         Columns that functions will add are included, but are still empty.
         """
         columns = View.from_source(source).columns
+        columns.update({name: [] for name in source.cells})
         is_strict = self.reads is not None and source.length > 0
         for earlier in self.operators:
             if earlier is operator:

@@ -52,7 +52,8 @@ class Route(TypedDict, total=False):
     operators: list[dict[str, Any]]
     end: object
     counts_by_task: bool
-    announces_columns: bool
+    announced_columns: list[str]
+    allows_absent_keys: bool
     batch_rows: int
     keeps_empty: bool
     may_need_actors: bool

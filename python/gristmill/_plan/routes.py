@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Sequence, cast
 
 from gristmill._operators.base import Operator
+from gristmill._operators.each import Read
 from gristmill._operators.totals import Totals
 from gristmill._operators.views import Open
 from gristmill._plan import physical
@@ -26,9 +27,11 @@ def ending_of(chain: Sequence[Operator]) -> int | None:
 
 
 def engine_operators(chain: Sequence[Operator]) -> list[EngineOperator] | None:
-    """What the engine must do to the tables of a chain. None unless it can do all."""
+    """What the engine must do to the rows of a chain. None unless it can do all."""
     ending = ending_of(chain)
-    if not ending or not chain[0].gives_tables or not chain[ending].takes_tables:
+    if not ending or not chain[ending].takes_tables:
+        return None
+    if not (chain[0].gives_tables or isinstance(chain[0], Read)):
         return None
 
     operators = []
@@ -61,16 +64,17 @@ def route_of(chain: Sequence[Operator]) -> physical.Route:
     if len(chain) < 2:
         return route
 
+    operators = engine_operators(chain)
+    if operators:
+        route["operators"] = operators
+        route["end"] = chain[ending_of(chain) or 0].end
+
     beginning, reader = chain[:2]
     reads_tables = beginning.is_beginning and reader.takes_tables
     if not reads_tables:
         return route
 
     if isinstance(reader, Open):
-        operators = engine_operators(chain)
-        if operators:
-            route["operators"] = operators
-            route["end"] = chain[ending_of(chain) or 0].end
         return {
             **route,
             "takes": "views",

@@ -12,7 +12,18 @@ import marshal
 import struct
 from array import array
 from itertools import chain
-from typing import TYPE_CHECKING, Any, Dict, Iterable, List, Mapping, Sequence, Union
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    Container,
+    Dict,
+    Iterable,
+    Iterator,
+    List,
+    Mapping,
+    Sequence,
+    Union,
+)
 
 from gristmill._codec import arrow, schemas
 from gristmill._codec.columns import columns_in, lists_of_rows, pickled_lists
@@ -42,9 +53,10 @@ class Source:
         size: int,
         is_arrow: bool,
         content: Any,
+        objects: Container[int] = (),
     ) -> None:
         """`reference` is the batch's number in the program, or its Arrow stream. `content` holds
-        the columns that functions read.
+        the columns that functions read. `objects` are the indexes of its columns of objects.
 
         Without `names`, the source is a block of JSON, and `content` holds pickled rows.
         """
@@ -55,6 +67,9 @@ class Source:
         self.is_arrow = is_arrow
         self.is_json = names is None
         self.content = content
+        self.objects = objects
+        # The cells of the columns for which its Arrow stream has only placeholders.
+        self.cells: dict[str, list[Any]] = {}
         self.fetched_rows: list[Row] | None = None
 
     @classmethod
@@ -62,8 +77,8 @@ class Source:
         (header_length,) = HEADER_LENGTH.unpack_from(frame)
         header_end = HEADER_LENGTH.size + header_length
         header = frame[HEADER_LENGTH.size : header_end]
-        names, length, size, is_arrow = marshal.loads(header)
-        return cls(number, names, length, size, is_arrow, content=frame[header_end:])
+        names, length, size, is_arrow, objects = marshal.loads(header)
+        return cls(number, names, length, size, is_arrow, frame[header_end:], objects)
 
     @classmethod
     def from_answer(cls, answer: bytes) -> Source:
@@ -96,9 +111,11 @@ class Source:
             indexes = [n for n, name in enumerate(batch.schema.names) if name in reads]
             batch = batch.select(indexes)
 
-        if not batch.num_columns:
-            return [[{} for _ in range(self.length)]]
-        return [as_rows(batch)]
+        rows = as_rows(batch) if batch.num_columns else [{} for _ in range(self.length)]
+        for name, cells in self.cells.items():
+            for row, cell in zip(rows, cells):
+                row[name] = cell
+        return [rows]
 
     def fetch_all_columns(self, streams: Streams) -> None:
         """Replaces the content by one that has all columns."""
@@ -179,7 +196,18 @@ class View:
     @classmethod
     def from_source(cls, source: Source) -> View:
         columns: Columns = {name: index for index, name in enumerate(source.names)}
-        return cls(source, range(source.length), columns)
+        return cls(source, range(source.length), {**columns, **source.cells})
+
+    @classmethod
+    def from_table(cls, batch: pa.RecordBatch, cells: Mapping[str, list[Any]]) -> Iterator[View]:
+        """The views of a table. `cells` has the columns for which it has only placeholders."""
+        start = 0
+        for stream in arrow.streams_of(batch):
+            source = Source.from_stream(stream.to_pybytes())
+            end = start + source.length
+            source.cells = {name: column[start:end] for name, column in cells.items()}
+            yield cls.from_source(source)
+            start = end
 
     def __len__(self) -> int:
         return len(self.numbers)
@@ -197,6 +225,31 @@ class View:
         return {
             name: column for name, column in self.columns.items() if not isinstance(column, int)
         }
+
+    def names_of_objects(self) -> list[str]:
+        """The columns of objects that are still in the source."""
+        objects = self.source.objects
+        return [
+            name
+            for name, column in self.columns.items()
+            if isinstance(column, int) and column in objects
+        ]
+
+    def with_objects(self, streams: Streams, names: Container[str] | None = None) -> View:
+        """Fetches all columns of objects, or those with these names, as if a function had just
+        made them.
+        """
+        wanted: Columns = {
+            name: self.columns[name]
+            for name in self.names_of_objects()
+            if names is None or name in names
+        }
+        if not wanted:
+            return self
+
+        fetched = View(self.source, self.numbers, wanted).fetched(streams, as_arrow=False)
+        cells = {name: list(column) for name, column in fetched.originals.items()}
+        return View(self.source, self.numbers, {**self.columns, **cells}, self.keys)
 
     def encoded(self, columns: Mapping[str, object], keys: object = None) -> bytes:
         """Encodes the view for the task's output."""
@@ -234,8 +287,9 @@ class View:
 
     def to_arrow(self, streams: Streams, stacks: bool, known: schemas.Columns) -> pa.RecordBatch:
         """`known` has the columns whose types are declared."""
-        batch = self.fetched(streams, as_arrow=True).batch()
-        for index, (name, column) in enumerate(self.columns.items()):
+        view = self.with_objects(streams)
+        batch = view.fetched(streams, as_arrow=True).batch()
+        for index, (name, column) in enumerate(view.columns.items()):
             if not isinstance(column, int):
                 cells = schemas.array_for(name, column, known, stacks)
                 batch = batch.add_column(index, name, cells)

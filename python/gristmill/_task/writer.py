@@ -25,6 +25,8 @@ class Writer:
     # Whether tables reach the output as tables. If so, even an empty table gives the output its
     # columns.
     keeps_tables = False
+    # Whether it adds a column to batches whose other cells are read back as Python's values later.
+    keeps_cells = False
     # Whether it is an output that goes to the shuffle.
     is_shuffled = False
     # Whether it holds the objects of its records while it asks for more. See `handover.py`.

@@ -23,6 +23,7 @@ HARMLESS_OPTIONS = ({}, {}, {}, {"retries": 1}, {"on_error": "skip"}, {"version"
 HARMLESS: dict[str, Callable[[gm.Dataset[Any]], gm.Dataset[Any]]] = {
     "cache": lambda data: data.cache(),
     "repartition": lambda data: data.repartition(3),
+    "objects": lambda data: data.with_column("odd", lambda row: (1, {2})).repartition(2).drop("odd", strict=False),
     "true filter": lambda data: data.filter(lambda row: bool(len(row) + 1)),
     "same pyarrow": lambda data: data.map_batches(lambda batch: batch, format="pyarrow", size=4),
     "same pandas": lambda data: data.map_batches(lambda batch: batch, format="pandas", size=4),

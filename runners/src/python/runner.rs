@@ -168,8 +168,8 @@ impl Functions {
         let shares = self.file.shares() && guard.is_some_and(|guard| !guard.has(Precaution::NoHelpers));
         let isolates = guard.is_some_and(|guard| guard.has(Precaution::Actors));
 
-        let Route { takes, reads, operators, end, counts_by_task, keeps_empty, descends, needed, doubts, .. } =
-            self.route(attempt.stage);
+        let route = self.route(attempt.stage);
+        let Route { takes, reads, operators, end, counts_by_task, keeps_empty, descends, needed, doubts, .. } = route;
         let compress = if let End::Table { compress: Some(name), .. } = &end { name.parse().ok() } else { None };
         let is_last = attempt.stage == Stage::Reduce || attempt.reduces == 0;
         let encoder = if self.rows.writes && is_last { self.file.flags.rows.encoder(compress) } else { None };
@@ -177,6 +177,8 @@ impl Functions {
             .for_reader(descends, needed)
             .with_doubts(doubts);
         outlet.reports_count = self.plan().is_some_and(|(plan, _)| plan.reports_count);
+        outlet.announced_columns = route.announced_columns;
+        outlet.allows_absent_keys = route.allows_absent_keys;
         outlet.counted_task = counts_by_task.then_some(attempt.task);
 
         let settings = Settings {

@@ -105,6 +105,18 @@ impl Batch {
         Err(ABSENT.into())
     }
 
+    pub fn read_own_arrow(_: &[u8]) -> Result<Self, String> {
+        Err(ABSENT.into())
+    }
+
+    pub fn of_objects(_: &[&[u8]]) -> Result<Self, String> {
+        Err(ABSENT.into())
+    }
+
+    pub(crate) fn of_exact_cells(_: &[&str], _: &[Vec<&Value<'_>>], _: usize) -> Option<Self> {
+        None
+    }
+
     pub fn of_columns(_: usize, _: &[(&str, &Self, usize)]) -> Result<Self, String> {
         Err(ABSENT.into())
     }
@@ -143,11 +155,15 @@ impl Batch {
         pub fn groups(self: &Self, &[String], usize) -> Option<Vec<Self>>;
         pub fn template(self: &Self) -> Result<Self, String>;
         pub fn row_sizes(self: &Self) -> Result<Vec<usize>, String>;
-        pub fn can_be_packed(self: &Self) -> bool;
-        pub fn pack(self: &Self, &mut dyn FnMut([&[u8]; 2])) -> Result<(), String>;
+        pub fn can_be_gathered(self: &Self) -> bool;
+        pub fn objects(self: &Self, usize) -> Option<Vec<Option<&[u8]>>>;
+        pub fn is_column_of_objects(self: &Self, usize) -> bool;
+        pub fn has_objects(self: &Self) -> bool;
+        pub(crate) fn has_nulls(self: &Self, usize) -> bool;
+        pub(crate) fn has_opaque_values(self: &Self) -> bool;
         pub(crate) fn row(self: &Self, usize) -> Result<Value<'_>, Message>;
         pub(crate) fn describe_types(self: &Self, &[(&str, &str, Derived)]) -> Result<Vec<u8>, String>;
-        pub(crate) fn explode(self: &Self, &[String], bool, u64) -> Option<(Self, bool)>;
+        pub(crate) fn explode(self: &Self, &[String], bool, u64) -> Option<(Self, Vec<u32>, bool)>;
         pub(crate) fn unnest(self: &Self, &BTreeSet<String>, Option<&str>) -> Option<Self>;
         pub(crate) fn cast(self: &Self, &BTreeMap<String, StoredField>, bool) -> Option<Self>;
         pub(crate) fn has_types_of(self: &Self, &BTreeMap<String, StoredField>) -> bool;
@@ -181,27 +197,6 @@ impl Source {
         pub(crate) fn kind(self: &Self) -> crate::mem::digest::Digest;
         pub(crate) fn schema_bytes(self: &Self) -> usize;
         pub(crate) fn row_sizes(self: &Self) -> Vec<usize>;
-    }
-}
-
-#[derive(Default)]
-pub struct Unpacker(());
-
-impl Unpacker {
-    pub fn push(&mut self, _: &[u8]) -> Option<()> {
-        None
-    }
-
-    pub fn is_empty(&self) -> bool {
-        true
-    }
-
-    pub fn is_full(&self) -> bool {
-        false
-    }
-
-    pub fn take(&mut self, _: bool) -> Result<Vec<Batch>, String> {
-        Ok(Vec::new())
     }
 }
 

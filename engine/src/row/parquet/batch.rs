@@ -17,7 +17,7 @@ use super::dictionary::trimmed;
 use super::layout::MAX_CELLS;
 use super::metadata::kept;
 use super::read::unread::Origin;
-use super::{Declared, build, depth, values};
+use super::{Declared, build, depth, opaque, values};
 use crate::error::Message;
 use crate::row::columns::Columns;
 use crate::row::schema::{Fields, MAX_FIELDS, Type, WITH_TYPES};
@@ -318,8 +318,18 @@ impl Batch {
     /// The first batch of a stream in Arrow's IPC format.
     ///
     /// # Errors
-    /// Fails if the bytes are damaged.
+    /// Fails if the bytes are damaged, or claim to have [objects](Batch::objects).
     pub fn read_arrow(bytes: &[u8]) -> Result<Self, String> {
+        let batch = Self::read_own_arrow(bytes)?;
+        opaque::refuse_objects(batch.arrow.schema_ref()).map_err(|e| e.to_string())?;
+        Ok(batch)
+    }
+
+    /// Like [`Batch::read_arrow`], for a stream that the engine has written. It may have objects.
+    ///
+    /// # Errors
+    /// Fails if the bytes are damaged.
+    pub fn read_own_arrow(bytes: &[u8]) -> Result<Self, String> {
         guarded(|| {
             let mut buffer = Buffer::from(bytes);
             let decoded = StreamDecoder::new().decode(&mut buffer)?;

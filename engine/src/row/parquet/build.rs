@@ -165,7 +165,7 @@ pub(super) fn nulls(values: &[&Value<'_>]) -> Option<NullBuffer> {
     if nulls.null_count() > 0 { Some(nulls) } else { None }
 }
 
-fn items<'r, 'v>(value: &'r Value<'v>) -> &'r [Value<'v>] {
+pub(super) fn items<'r, 'v>(value: &'r Value<'v>) -> &'r [Value<'v>] {
     if let Value::List(items) | Value::Tuple(items) = value { items } else { &[] }
 }
 

@@ -20,7 +20,7 @@ use crate::mem::hash::{Seed, seeded_hash};
 /// A dictionary of up to this many bytes keeps its unused values.
 const SMALL: usize = 64 << 10;
 
-pub(super) fn converter<'t>(types: impl Iterator<Item = &'t DataType>) -> Result<RowConverter, ArrowError> {
+fn converter<'t>(types: impl Iterator<Item = &'t DataType>) -> Result<RowConverter, ArrowError> {
     RowConverter::new(types.cloned().map(SortField::new).collect())
 }
 
@@ -28,6 +28,16 @@ pub(super) fn converter<'t>(types: impl Iterator<Item = &'t DataType>) -> Result
 pub(super) fn rows_of(columns: &[ArrayRef]) -> Result<Rows, ArrowError> {
     let converter = converter(columns.iter().map(Array::data_type))?;
     converter.convert_columns(columns)
+}
+
+/// Reverses [`rows_of`]. Dictionaries come back as plain arrays.
+pub(super) fn columns_of<'c>(
+    types: &[&DataType],
+    cells: impl Iterator<Item = &'c [u8]>,
+) -> Result<Vec<ArrayRef>, ArrowError> {
+    let converter = converter(types.iter().copied())?;
+    let parser = converter.parser();
+    converter.convert_rows(cells.map(|row| parser.parse(row)))
 }
 
 /// Assigns ids to the distinct rows of these columns, in order of first occurrence. Returns the id of each row, and the

@@ -111,6 +111,11 @@ impl Batch {
         self.arrow.columns().iter().any(|array| *array.data_type() != DataType::Null)
     }
 
+    /// Whether column `n` has a null.
+    pub(crate) fn has_nulls(&self, n: usize) -> bool {
+        self.arrow.column(n).logical_null_count() > 0
+    }
+
     /// The same batch with all columns marked as nullable.
     ///
     /// # Errors

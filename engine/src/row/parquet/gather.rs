@@ -6,15 +6,17 @@ use std::sync::Arc;
 use arrow_array::cast::AsArray as _;
 use arrow_array::{Array, ArrayRef};
 use arrow_buffer::ArrowNativeType;
+use arrow_row::{RowConverter, SortField};
 use arrow_schema::{ArrowError, DataType, FieldRef, Schema};
 use arrow_select::concat::concat;
 use arrow_select::interleave::interleave;
 
-use super::Batch;
 use super::batch::{assembled, guarded};
-use super::dictionary::{categories, rows_of};
-use super::packed::{columns_of, restored};
+use super::dictionary::{columns_of, rows_of};
+use super::template::{categories_in, restored};
+use super::{Batch, Layout};
 use crate::mem::digest::Digest;
+use crate::row::columns::Columns;
 
 /// The bytes that count for the offset of a cell of variable size.
 const OFFSET_BYTES: usize = 4;
@@ -43,18 +45,6 @@ impl Kind {
         template.write_arrow(&mut stream)?;
         Ok(Self { template, digest: Digest::of(&stream), bytes: stream.len() })
     }
-
-    fn includes(&self, batch: &Batch) -> bool {
-        let has_same_categories = |((field, known), array): ((&FieldRef, &ArrayRef), &ArrayRef)| {
-            let is_ordered = field.dict_is_ordered() == Some(true);
-            !is_ordered || categories(field, known) == categories(field, array)
-        };
-        let orders = |batch: &Batch| Vec::from_iter(batch.fields().iter().map(|field| field.dict_is_ordered()));
-
-        self.template.arrow.schema_ref() == batch.arrow.schema_ref()
-            && orders(&self.template) == orders(batch)
-            && self.template.fields_and_arrays().zip(batch.arrow.columns()).all(has_same_categories)
-    }
 }
 
 enum Cells {
@@ -80,10 +70,10 @@ impl Cells {
 }
 
 impl Source {
-    /// Fails unless the batch [can be packed](Batch::can_be_packed). It is quicker if `example` is of the same kind.
+    /// Fails unless the batch [can be gathered](Batch::can_be_gathered). It is quicker if `example` is of the same kind.
     pub(crate) fn new(batch: &Batch, example: Option<&Self>) -> Result<Self, String> {
         let kind = match example {
-            Some(example) if example.kind.includes(batch) => example.kind.clone(),
+            Some(example) if example.kind.template.has_template_of(batch) => example.kind.clone(),
             _ => Kind::of(batch)?.into(),
         };
         let columns = guarded(|| batch.arrow.columns().iter().map(Cells::of).collect())?;
@@ -159,7 +149,7 @@ impl Source {
                     columns_of(&[template.data_type()], cells)?.remove(0)
                 }
             };
-            Ok(restored(field, template, array))
+            Ok(restored(field, &categories_in(field, template), array))
         };
 
         guarded(|| {
@@ -173,13 +163,66 @@ impl Source {
 }
 
 impl Batch {
+    /// Whether a sort or a join can move its rows.
+    pub fn can_be_gathered(&self) -> bool {
+        let fields: Vec<_> =
+            self.arrow.columns().iter().map(|array| SortField::new(array.data_type().clone())).collect();
+        !fields.is_empty() && RowConverter::supports_fields(&fields)
+    }
+
     /// The bytes of each row.
     ///
     /// # Errors
-    /// Fails unless it [can be packed](Batch::can_be_packed).
+    /// Fails unless it [can be gathered](Batch::can_be_gathered).
     pub fn row_sizes(&self) -> Result<Vec<usize>, String> {
         Ok(Source::new(self, None)?.row_sizes())
     }
+
+    /// Interleaves the rows of batches with different schemas. `order` has the index of each row's batch, and its number
+    /// there, which counts up from 0. With `merges`, they get a common schema where possible, as they do in an output.
+    pub(crate) fn in_order(mut batches: Vec<Self>, order: &[(usize, usize)], merges: bool) -> Vec<Self> {
+        if batches.len() == 1 || order.is_empty() {
+            batches.truncate(1);
+            return batches;
+        }
+        if merges && let Some(batch) = merged(&batches, order) {
+            return vec![batch];
+        }
+
+        let slice = |run: &[(usize, usize)]| {
+            let (kind, start) = run[0];
+            batches[kind].slice(start, run.len())
+        };
+        let runs = order.chunk_by(|(kind, _), (next_kind, _)| kind == next_kind);
+        runs.map(slice).collect()
+    }
+}
+
+fn merged(batches: &[Batch], order: &[(usize, usize)]) -> Option<Batch> {
+    if batches.iter().any(Batch::has_objects) {
+        return None;
+    }
+
+    let mut columns = Columns::default();
+    for batch in batches {
+        columns.merge(&batch.columns());
+    }
+    let layout = Layout::of(&columns).ok()?;
+    if !columns.survive_parquet() {
+        return None;
+    }
+
+    let fitted = batches.iter().map(|batch| layout.fit(batch).ok()).collect::<Option<Vec<_>>>()?;
+    let mut starts = Vec::with_capacity(fitted.len());
+    let mut end = 0;
+    for batch in &fitted {
+        starts.push(end);
+        end += batch.len();
+    }
+
+    let combined = Batch::concatenated(&fitted)?;
+    let rows: Vec<_> = order.iter().map(|(kind, row)| (starts[*kind] + row) as u32).collect();
+    combined.take(&rows).ok()
 }
 
 /// Groups adjacent rows into ranges, each with the index of its source. `None` if the average range is shorter than

@@ -2,11 +2,12 @@
 
 use arrow_array::cast::AsArray as _;
 use arrow_array::{Array, ArrayRef};
-use arrow_schema::{DataType, Field};
+use arrow_schema::{ArrowError, DataType, Field};
 
 use super::Batch;
 use super::batch::{assembled, guarded};
-use super::dictionary::{concatenated, numbered};
+use super::dictionary::{columns_of, concatenated, numbered, rows_of};
+use super::template::{agreed_categories, categories_in, restored};
 
 impl Batch {
     /// Whether both batches have the same columns, with the same dictionaries.
@@ -16,7 +17,7 @@ impl Batch {
             dictionary.values() == b.as_any_dictionary().values()
         };
         let mut column_pairs = self.arrow.columns().iter().zip(other.arrow.columns());
-        self.arrow.schema_ref() == other.arrow.schema_ref() && column_pairs.all(has_same_values)
+        self.has_template_of(other) && column_pairs.all(has_same_values)
     }
 
     /// Whether its rows may share values, as in a dictionary or a column of views. A slice then has more than its own.
@@ -31,8 +32,8 @@ impl Batch {
     pub fn concatenated(batches: &[Self]) -> Option<Self> {
         let first = batches.first()?;
         let column = |n| {
-            let arrays: Vec<_> = batches.iter().map(|batch| &**batch.arrow.column(n) as &dyn Array).collect();
-            concatenated(&arrays)
+            let arrays: Vec<_> = batches.iter().map(|batch| batch.arrow.column(n)).collect();
+            concatenated_column(&first.fields()[n], &arrays)
         };
         let whole = || {
             let arrays = (0..first.arrow.num_columns()).map(column).collect::<Result<_, _>>()?;
@@ -71,4 +72,20 @@ impl Batch {
         }
         Some(batches)
     }
+}
+
+fn concatenated_column(field: &Field, arrays: &[&ArrayRef]) -> Result<ArrayRef, ArrowError> {
+    let categories = arrays.iter().map(|array| categories_in(field, array));
+    let categories = categories.reduce(|earlier, later| agreed_categories(&earlier, &later)).unwrap_or_default();
+    let has_inner_categories = field.data_type().is_nested() && categories.iter().any(Option::is_some);
+    if !has_inner_categories {
+        return concatenated(&Vec::from_iter(arrays.iter().map(|array| &***array as &dyn Array)));
+    }
+
+    // Arrow's `concat` would put inner categories into another order.
+    let rows = arrays.iter().map(|array| rows_of(std::slice::from_ref(*array))).collect::<Result<Vec<_>, _>>()?;
+    let cells = rows.iter().flatten().map(|row| row.data());
+    let plain = columns_of(&[field.data_type()], cells)?.remove(0);
+    let (_, array) = restored(field, &categories, plain);
+    Ok(array)
 }

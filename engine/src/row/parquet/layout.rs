@@ -8,8 +8,9 @@ use arrow_schema::{ArrowError, DataType, Field, FieldRef, Metadata, Schema, Time
 
 use super::batch::assembled;
 use super::dictionary::{categories, encoded};
+use super::leaves::with_leaves;
 use super::metadata::restored;
-use super::packed::empty_column;
+use super::template::{Categories, agreed_categories, empty_column, visit_dictionaries};
 use super::write::categories::{is_categorical, narrow_limit};
 use super::{Batch, build, depth, lists, values};
 use crate::error::Message;
@@ -20,11 +21,11 @@ use crate::row::schema::{Fields, MAX_FIELDS, WITH_TYPES};
 /// Maximum cells of a batch that is built from rows, missing ones included.
 pub(super) const MAX_CELLS: usize = 256 << 10;
 
-/// The type that a batch declares for a column, and its categories if they are ordered.
+/// The type that a batch declares for a column, and the categories of its ordered dictionaries.
 #[derive(Clone, Debug)]
 pub(crate) struct Declared {
     field: FieldRef,
-    categories: Option<ArrayRef>,
+    categories: Categories,
 }
 
 impl PartialEq for Declared {
@@ -41,19 +42,31 @@ impl Declared {
             return None;
         }
 
-        let can_be_written = |values: &&ArrayRef| {
-            is_categorical(data_type) && narrow_limit(data_type).is_none_or(|limit| values.len() <= limit)
-        };
-        let categories = categories(field, array).filter(can_be_written).cloned();
-        Some(Self { field: with_usual_names(field), categories })
+        let mut kept = Categories::new();
+        visit_dictionaries(field, array, &mut |leaf, dictionary| {
+            let can_be_written = |values: &&ArrayRef| {
+                is_categorical(leaf.data_type())
+                    && narrow_limit(leaf.data_type()).is_none_or(|limit| values.len() <= limit)
+            };
+            kept.push(categories(leaf, dictionary).filter(can_be_written).cloned());
+        });
+        Some(Self { field: with_usual_names(field), categories: kept })
     }
 
-    /// The field, marked as ordered if it has categories.
+    /// The field, in which each dictionary with categories is marked as ordered.
     fn output_field(&self) -> FieldRef {
-        if self.categories.is_none() {
+        if self.categories.iter().all(Option::is_none) {
             return self.field.clone();
         }
-        Field::clone(&self.field).with_dict_is_ordered(true).into()
+
+        let mut categories = self.categories.iter();
+        let marked = with_leaves(std::slice::from_ref(&self.field), &mut |leaf| match leaf.data_type() {
+            DataType::Dictionary(..) => {
+                leaf.clone().with_dict_is_ordered(categories.next().is_some_and(Option::is_some))
+            }
+            _ => leaf.clone(),
+        });
+        marked[0].clone()
     }
 
     pub(crate) fn nullable(&self) -> Self {
@@ -65,8 +78,7 @@ impl Declared {
         Self { field: field.into(), categories: self.categories.clone() }
     }
 
-    /// Merges two declared types; `None` if their values differ in type. The result is ordered only if both are, and their categories
-    /// are equal or one list is empty.
+    /// Merges two declared types; `None` if their values differ in type.
     pub(crate) fn agreed(&self, other: &Self) -> Option<Self> {
         let a = &self.field;
         let b = &other.field;
@@ -81,11 +93,7 @@ impl Declared {
         }
 
         let data_type = lists::common_type(a.data_type(), b.data_type())?;
-        let categories = match self.categories.as_ref().zip(other.categories.as_ref()) {
-            Some((ours, theirs)) if ours.is_empty() => Some(theirs.clone()),
-            Some((ours, theirs)) if theirs.is_empty() || ours == theirs => Some(ours.clone()),
-            _ => None,
-        };
+        let categories = agreed_categories(&self.categories, &other.categories);
 
         // Polars lists the values of an `Enum` in its field's metadata, and reads all other values as missing.
         let is_plain_dictionary =
@@ -105,7 +113,7 @@ impl Declared {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let schema = Schema::new([self.output_field()]);
         let mut bytes = Vec::new();
-        let array = empty_column(&self.field, self.categories.as_ref());
+        let array = empty_column(&self.field, &self.categories);
         let template = array.and_then(|array| assembled(schema.into(), vec![array], 0));
         // On failure `bytes` stays empty, and `decode` rejects it later.
         if let Ok(template) = template {
@@ -149,7 +157,16 @@ fn with_usual_names(field: &FieldRef) -> FieldRef {
 /// Converts an array to the type `target`, which may differ from its own only in field names, dictionary encoding, or
 /// as a [common type](lists::common_type) does.
 pub(super) fn conformed(array: &ArrayRef, target: &DataType) -> Result<ArrayRef, ArrowError> {
-    let inner = |field: &FieldRef, array| conformed(array, field.data_type());
+    conformed_with(array, target, &mut [].iter())
+}
+
+/// Like [`conformed`]. Each dictionary that it encodes begins with the next of these categories.
+pub(super) fn conformed_with(
+    array: &ArrayRef,
+    target: &DataType,
+    categories: &mut std::slice::Iter<'_, Option<ArrayRef>>,
+) -> Result<ArrayRef, ArrowError> {
+    let mut inner = |field: &FieldRef, array: &ArrayRef| conformed_with(array, field.data_type(), categories);
     let nulls = array.nulls().cloned();
     Ok(match target {
         _ if array.data_type() == target => array.clone(),
@@ -174,11 +191,13 @@ pub(super) fn conformed(array: &ArrayRef, target: &DataType) -> Result<ArrayRef,
         DataType::Map(entry, is_sorted) => {
             let map = array.as_map();
             let entries: ArrayRef = Arc::new(map.entries().clone());
-            let entries = conformed(&entries, entry.data_type())?;
+            let entries = inner(entry, &entries)?;
             let entries = entries.as_struct().clone();
             Arc::new(MapArray::try_new(entry.clone(), map.offsets().clone(), entries, nulls, *is_sorted)?)
         }
-        DataType::Dictionary(index, _) if array.as_any_dictionary_opt().is_none() => encoded(array, index, None)?,
+        DataType::Dictionary(index, _) if array.as_any_dictionary_opt().is_none() => {
+            encoded(array, index, categories.next().and_then(Option::as_ref))?
+        }
         _ => array.clone(),
     })
 }
@@ -214,9 +233,10 @@ pub(crate) struct Layout {
 impl PartialEq for Layout {
     fn eq(&self, other: &Self) -> bool {
         // Arrow's comparison of fields ignores whether a dictionary is ordered, so compare that separately.
-        let are_alike = |(a, b): (&FieldRef, &FieldRef)| a.dict_is_ordered() == b.dict_is_ordered();
-        let mut field_pairs = self.schema.fields().iter().zip(other.schema.fields());
-        self.schema == other.schema && field_pairs.all(are_alike)
+        let orders =
+            |schema: &Schema| Vec::from_iter(schema.flattened_fields().into_iter().map(Field::dict_is_ordered));
+        Arc::ptr_eq(&self.schema, &other.schema)
+            || (self.schema == other.schema && orders(&self.schema) == orders(&other.schema))
     }
 }
 

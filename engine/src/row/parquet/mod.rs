@@ -2,8 +2,9 @@
 //! `absent` replaces this module.
 //!
 //! `read` decodes the row groups of a file into batches (`batch`), and `write` encodes them. `values` converts cells to
-//! values, and `build` converts values to arrays. `layout` converts batches to the schema of an output. `packed` splits
-//! a batch into rows, `groups` splits it by key, and `gather` and `edit` build batches from other batches.
+//! values, and `build` converts values to arrays. `layout` converts batches to the schema of an output. `opaque` has
+//! the columns without a type, `template` the categories of a batch, and `description` its schema in few bytes.
+//! `groups` splits a batch by key, and `gather` and `edit` build batches from other batches.
 //! `dictionary`, `metadata` and `partition` preserve a table's dictionaries, metadata and partition values. `evolve`
 //! adds columns to a table. `geo` knows the metadata of GeoParquet, and `outline` finds the columns of rows. `typed`
 //! builds columns whose types are given. `annotations` keeps the logical types that Arrow lacks, `extensions` gives
@@ -17,6 +18,7 @@ mod build;
 mod cast;
 mod class_labels;
 mod depth;
+mod description;
 mod dictionary;
 mod edit;
 mod evolve;
@@ -29,11 +31,12 @@ mod leaves;
 mod lists;
 mod metadata;
 mod nested;
+mod opaque;
 mod outline;
-mod packed;
 mod partition;
 mod planned;
 mod read;
+mod template;
 mod typed;
 mod values;
 mod write;
@@ -41,7 +44,6 @@ mod write;
 pub use batch::Batch;
 pub(crate) use gather::Source;
 pub(crate) use layout::{Declared, Layout};
-pub use packed::Unpacker;
 pub(crate) use read::Reader;
 pub(crate) use write::Writer;
 

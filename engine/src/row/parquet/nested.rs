@@ -122,9 +122,9 @@ impl Batch {
     /// Gives a row for each item of these lists, which are read side by side and padded with nulls. With
     /// `keeps_empty`, each row gives at least one.
     ///
-    /// Returns a batch of bounded size that begins with the new row `start`, and whether it has the last. `None` unless
-    /// the columns hold plain lists.
-    pub(crate) fn explode(&self, names: &[String], keeps_empty: bool, start: u64) -> Option<(Self, bool)> {
+    /// Returns a batch of bounded size that begins with the new row `start`, the row from which each of its rows stems,
+    /// and whether it has the last. `None` unless the columns hold plain lists.
+    pub(crate) fn explode(&self, names: &[String], keeps_empty: bool, start: u64) -> Option<(Self, Vec<u32>, bool)> {
         let mut lists: Vec<Option<Lists>> = self.arrow.columns().iter().map(|_| None).collect();
         let mut counts = vec![usize::from(keeps_empty); self.len()];
         for name in names {
@@ -153,7 +153,7 @@ impl Batch {
             let columns = self.fields_and_arrays().zip(&lists).map(column).collect::<Result<_, ArrowError>>()?;
             self.with_columns(columns, parents.len())
         };
-        Some((guarded(build).ok()?, is_last))
+        Some((guarded(build).ok()?, parents.values().to_vec(), is_last))
     }
 
     /// The bytes of each row. Empty if repeating each row so often surely fits into one batch.

@@ -9,9 +9,9 @@ use arrow_buffer::{OffsetBuffer, i256};
 use arrow_schema::{DataType, Field, FieldRef, Fields, Schema, TimeUnit};
 
 use super::batch::{assembled, guarded, is_same};
+use super::description::{describe, parse_description};
 use super::dictionary::encoded;
 use super::extensions::storage_cells;
-use super::packed::parse_description;
 use super::planned::derived_field;
 use super::{Batch, build, values};
 use crate::row::{Cells, Derived, SECOND, Value};
@@ -30,8 +30,7 @@ impl Batch {
             }
         }
 
-        let schema = Schema::new(fields);
-        Self::new(RecordBatch::new_empty(schema.into())).description()
+        describe(Schema::new(fields))
     }
 
     /// An empty batch with the columns of `known`, and with those on whose type all descriptions agree. `None` if one

@@ -9,8 +9,8 @@ use arrow_array::types::*;
 use arrow_array::{Array, ArrayRef, downcast_dictionary_array};
 use arrow_schema::{DataType, Field, FieldRef, TimeUnit};
 
-use super::annotations;
 use super::extensions::{self, Tensor};
+use super::{annotations, opaque};
 use crate::error::{Advice, Message};
 use crate::row::{Column, DAY, MAX_DEPTH, SECOND, Text, Value, Zone};
 
@@ -198,7 +198,14 @@ pub(super) fn cell<'a>(field: &Field, array: &'a dyn Array, row: usize, depth: u
         DataType::Utf8 => Value::text(array.as_string::<i32>().value(row).as_bytes()),
         DataType::LargeUtf8 => Value::text(array.as_string::<i64>().value(row).as_bytes()),
         DataType::Utf8View => Value::text(array.as_string_view().value(row).as_bytes()),
-        DataType::Binary => Value::Bytes(array.as_binary::<i32>().value(row).into()),
+        DataType::Binary => {
+            let bytes = array.as_binary::<i32>().value(row);
+            match field.extension_type_name() {
+                Some(opaque::VALUES) => Value::decode(bytes).ok_or("a batch is damaged")?,
+                Some(opaque::OBJECTS) => return Err(format!("column {} has objects", field.name()).into()),
+                _ => Value::Bytes(bytes.into()),
+            }
+        }
         DataType::LargeBinary => Value::Bytes(array.as_binary::<i64>().value(row).into()),
         DataType::BinaryView => Value::Bytes(array.as_binary_view().value(row).into()),
         DataType::FixedSizeBinary(_) if annotations::is_interval(field) => {

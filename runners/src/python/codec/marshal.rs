@@ -21,9 +21,6 @@ pub(crate) mod mark {
     pub(crate) const TUPLE: u8 = b'(';
     pub(crate) const LIST: u8 = b'[';
     pub(crate) const DICT: u8 = b'{';
-    /// Our own extension of marshal, for a packed row of a batch. It has the same layout as `BYTES`, and is never sent
-    /// to an interpreter.
-    pub(crate) const PACKED: u8 = b'K';
 }
 
 /// A cursor over marshalled data: the bytes that are still unread.
@@ -118,7 +115,7 @@ impl<'m> Reader<'m> {
                     let digits = self.number()?.unsigned_abs() as usize;
                     self.take(digits.checked_mul(2)?)?;
                 }
-                mark::BYTES | mark::STR | mark::PACKED => drop(self.sized()?),
+                mark::BYTES | mark::STR => drop(self.sized()?),
                 mark::TUPLE | mark::LIST => remaining = remaining.checked_add(self.len()?)?,
                 mark::DICT if enclosing.len() < MAX_DEPTH => {
                     enclosing.push(remaining);

@@ -3,6 +3,8 @@
 
 use gristmill_engine::format::records;
 
+use gristmill_engine::row::Value;
+
 use super::marshal::{Reader, begin, mark};
 
 /// Error for pairs that exceed a limit.
@@ -87,4 +89,17 @@ pub(crate) fn split(record: &[u8]) -> Option<(&[u8], &[u8])> {
     let key = reader.value()?;
     let value = reader.value()?;
     if reader.is_empty() { Some((key, value)) } else { None }
+}
+
+/// The values of some pairs as rows. `None` unless all pairs lack a key, and all values are dictionaries of cells.
+pub(crate) fn rows(pairs: &[u8]) -> Option<Vec<Value<'_>>> {
+    let mut reader = Reader(pairs);
+    let mut rows = Vec::new();
+    while let Some(key) = reader.byte() {
+        match super::tags::read_value(&mut reader) {
+            Some(row @ Value::Struct(_)) if key == mark::NONE => rows.push(row),
+            _ => return None,
+        }
+    }
+    Some(rows)
 }

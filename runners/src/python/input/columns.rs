@@ -6,6 +6,7 @@
 use gristmill_engine::error::{Advice, Message};
 use gristmill_engine::row::{Batch, Value, calendar};
 
+use crate::python::codec::objects;
 use crate::python::codec::pickle::Pickler;
 
 /// Appends the columns of a batch.
@@ -14,6 +15,13 @@ pub(super) fn write(batch: &Batch, out: &mut Vec<u8>) -> Result<(), Message> {
     let mut pickler = Pickler::new(out);
     let mut bytes = Vec::new();
     for (n, name) in batch.names().into_iter().enumerate() {
+        if let Some(cells) = batch.objects(n) {
+            bytes.clear();
+            objects::write_list(&cells, &mut bytes);
+            write_objects(name, &bytes, &mut pickler);
+            continue;
+        }
+
         let (cells, places) = match batch.unscaled(n) {
             Some((cells, places)) => (cells, Some(places)),
             None => (batch.cells(n)?, None),
@@ -57,6 +65,19 @@ pub(super) fn write(batch: &Batch, out: &mut Vec<u8>) -> Result<(), Message> {
 
     pickler.finish();
     Ok(())
+}
+
+/// Appends the entry of a column of objects, which are given as a marshalled list.
+fn write_objects(name: &str, list: &[u8], pickler: &mut Pickler<'_>) {
+    pickler.begin_list();
+    pickler.text(name.as_bytes());
+    pickler.text(b"o");
+    pickler.bytes(list);
+
+    // The list has its nulls.
+    pickler.begin_list();
+    pickler.end_list();
+    pickler.end_list();
 }
 
 /// Appends a column whose cells all have the same type, as 64-bit numbers or as NUL-terminated strings. Each null is

@@ -1,15 +1,14 @@
-//! Reads the records of a dataset for a mapper: pairs, batches, the blocks of a sort, the packed rows of batches, or
-//! totals.
+//! Reads the records of a dataset for a mapper: pairs, batches, blocks, or totals.
 
 use gristmill_engine::error::Message;
 use gristmill_engine::format::records;
 use gristmill_engine::order::{Block, Piece};
-use gristmill_engine::row::{Batch, Unpacker};
+use gristmill_engine::row::Batch;
 use gristmill_engine::totals::{Finished, Results};
 
 use super::probe::Probe;
 use super::router::Router;
-use crate::python::codec::marshal::{Reader, begin, mark};
+use crate::python::codec::marshal::{begin, mark};
 use crate::python::codec::pairs::{self, DAMAGED};
 use crate::python::codec::tags;
 use crate::python::frame::{self, BATCH, CACHED, Down};
@@ -23,7 +22,6 @@ pub(crate) struct DatasetRows {
     /// The pairs of the next frame, and their number.
     pairs: Vec<u8>,
     pair_count: usize,
-    packed: Unpacker,
     /// Set if the dataset holds totals.
     results: Option<Results>,
 }
@@ -85,7 +83,6 @@ impl DatasetRows {
 
     fn add_batch(&mut self, batch: &Batch, router: &mut Router, out: &mut Vec<u8>) -> Result<(), Message> {
         self.flush_pairs(router, out)?;
-        self.flush_packed(router, out)?;
         router.batch(batch, out)
     }
 
@@ -94,6 +91,7 @@ impl DatasetRows {
         if sends_batches
             && let Some(batch) = block.whole_batch()
             && !batch.shares_values()
+            && !batch.has_objects()
         {
             return self.add_groups(batch, block.marks(), router, out);
         }
@@ -123,7 +121,6 @@ impl DatasetRows {
 
         // The interpreter applies marks to the next batch that it gets, so send all earlier rows first.
         self.flush_pairs(router, out)?;
-        self.flush_packed(router, out)?;
         if !marks.is_empty() {
             let rows: Vec<_> = marks.iter().flat_map(|row| (*row as u32).to_le_bytes()).collect();
             frame::append(Down::Marks, &[&rows], router.frames_for_interpreter());
@@ -141,20 +138,6 @@ impl DatasetRows {
     #[inline]
     fn add_pair(&mut self, record: &[u8], router: &mut Router, out: &mut Vec<u8>) -> Result<(), Message> {
         let (key, value) = pairs::split(record).ok_or(DAMAGED)?;
-        if let Some(row) = value.strip_prefix(&[mark::PACKED]) {
-            self.flush_pairs(router, out)?;
-            let row = Reader(row).sized().ok_or(DAMAGED)?;
-            self.packed.push(row).ok_or(DAMAGED)?;
-            if self.packed.is_full() {
-                self.flush_packed(router, out)?;
-            }
-            return Ok(());
-        }
-
-        if !self.packed.is_empty() {
-            self.flush_packed(router, out)?;
-        }
-
         match &mut self.probe {
             Some(probe) => {
                 let is_kept = probe.join(key, value, &mut self.pairs);
@@ -168,7 +151,7 @@ impl DatasetRows {
             }
         }
 
-        let frame_size = if router.is_direct() { BATCH } else { CACHED };
+        let frame_size = if router.is_bypassing() { BATCH } else { CACHED };
         if self.pairs.len() >= frame_size {
             self.flush_pairs(router, out)?;
         }
@@ -177,8 +160,8 @@ impl DatasetRows {
 
     fn flush_pairs(&mut self, router: &mut Router, out: &mut Vec<u8>) -> Result<(), Message> {
         let mut needs_interpreter = self.pair_count > 0;
-        if needs_interpreter && router.is_direct() {
-            let is_taken = router.outlet.take_pairs(&self.pairs, out)?;
+        if needs_interpreter && self.probe.is_none() {
+            let is_taken = router.take_pairs(&self.pairs, out)?;
             needs_interpreter = !is_taken;
         }
 
@@ -190,13 +173,6 @@ impl DatasetRows {
         }
         self.pairs.clear();
         self.pair_count = 0;
-        Ok(())
-    }
-
-    fn flush_packed(&mut self, router: &mut Router, out: &mut Vec<u8>) -> Result<(), Message> {
-        for batch in &self.packed.take(router.merges())? {
-            router.batch(batch, out)?;
-        }
         Ok(())
     }
 
@@ -224,7 +200,6 @@ impl DatasetRows {
             return Err(DAMAGED.into());
         }
         self.flush_results(router, out)?;
-        self.flush_pairs(router, out)?;
-        self.flush_packed(router, out)
+        self.flush_pairs(router, out)
     }
 }

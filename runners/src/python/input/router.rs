@@ -1,15 +1,16 @@
 //! Routes the rows and batches of a task's input: to its interpreter, in the form that its first function takes, or
-//! straight to the [`Outlet`] if the task has no function. Batches pass through the engine's operators on that way.
+//! straight to the [`Outlet`] if the task has no function. They pass through the engine's operators on that way.
 //!
 //! Records that these or the outlet decline go through the interpreter, which converts them or reports the error. To preserve
 //! the order, all later records of the task then go through the interpreter too.
 
 use gristmill_engine::error::Message;
 use gristmill_engine::operators::{Chain, Operator, Stop};
-use gristmill_engine::row::{Batch, Value};
+use gristmill_engine::row::{Batch, Masked, Value};
 
 use super::rows::{frame, of_batch};
 use super::views::{self, Held};
+use crate::python::codec::pairs;
 use crate::python::frame::{Down, append};
 use crate::python::output::census::Census;
 use crate::python::output::outlet::Outlet;
@@ -96,7 +97,7 @@ impl Router {
 
     /// Whether [`Router::rows`] may accept typed rows, so that building them is worthwhile.
     pub(crate) fn takes_values(&self) -> bool {
-        self.is_direct() || self.takes == Takes::Tables
+        self.is_bypassing() || self.takes == Takes::Tables
     }
 
     /// Whether rows with different columns may be merged into one schema.
@@ -111,10 +112,7 @@ impl Router {
 
     /// Routes rows that were parsed from `len` bytes of text. Returns `false` if the caller must pickle them instead.
     pub(crate) fn rows(&mut self, rows: &[Value<'_>], len: usize, out: &mut Vec<u8>) -> Result<bool, Message> {
-        let mut is_taken = rows.is_empty();
-        if !is_taken && self.is_direct() {
-            is_taken = self.outlet.take_rows(rows, out)?;
-        }
+        let is_taken = rows.is_empty() || self.take_rows(rows, out)?;
         if is_taken {
             self.skip(len);
             return Ok(true);
@@ -126,6 +124,60 @@ impl Router {
             return self.parsed(&batch, len, out);
         }
         Ok(false)
+    }
+
+    /// Passes rows to the outlet if that needs no interpreter, and returns whether it did.
+    fn take_rows(&mut self, rows: &[Value<'_>], out: &mut Vec<u8>) -> Result<bool, Message> {
+        if self.is_direct() {
+            return self.outlet.take_rows(rows, out);
+        }
+        if self.is_bypassing()
+            && let Some(rows) = Masked::of_rows(rows)
+        {
+            return self.take_masked(rows, out);
+        }
+        Ok(false)
+    }
+
+    /// Like [`Router::take_rows`], for marshalled keys and values.
+    pub(crate) fn take_pairs(&mut self, pairs: &[u8], out: &mut Vec<u8>) -> Result<bool, Message> {
+        if self.is_direct() {
+            return self.outlet.take_pairs(pairs, out);
+        }
+        if self.is_bypassing()
+            && let Some(rows) = pairs::rows(pairs)
+        {
+            return self.take_rows(&rows, out);
+        }
+        Ok(false)
+    }
+
+    /// Like [`Router::take_rows`], for rows that are already columns. The task must be bypassing its interpreter.
+    pub(crate) fn take_masked(&mut self, rows: Masked, out: &mut Vec<u8>) -> Result<bool, Message> {
+        let operators = || self.operators.iter().flat_map(Chain::operators);
+        let has_inferred_types = !operators().any(|operator| matches!(operator, Operator::Cast { .. }));
+        let gives_tables = matches!(operators().last(), Some(Operator::Expect { .. }));
+
+        let mut write = |result: &Masked| {
+            let written = match result.as_table() {
+                Some(table) if gives_tables && self.outlet.accepts(table) => self.outlet.batch(table, out),
+                _ if !gives_tables && self.outlet.accepts_masked(result) => {
+                    self.outlet.masked(result, has_inferred_types, out)
+                }
+                _ => return Err(Stop::Declined),
+            };
+            written.map_err(Stop::Failed)
+        };
+
+        let written = match &mut self.operators {
+            Some(operators) => operators.apply_masked(rows, write),
+            None => write(&rows),
+        };
+        match written {
+            Ok(()) => Ok(true),
+            Err(Stop::Declined) => Ok(false),
+            Err(Stop::Failed(reason)) => Err(reason),
+        }
     }
 
     /// Like [`Router::rows`], for a batch. The batch is used only if the first function takes tables, or if it can go
@@ -189,6 +241,11 @@ impl Router {
             return Ok(());
         }
 
+        if batch.has_objects() && matches!(self.takes, Takes::Nothing | Takes::Tables) {
+            // The interpreter decides which types the objects get, and fetches the columns that it needs.
+            self.held.push(batch);
+            return views::frame(batch, Some(&[]), &mut self.frames);
+        }
         if self.takes == Takes::Nothing && self.outlet.accepts(batch) {
             let mut bytes = Vec::new();
             batch.write_arrow(&mut bytes)?;

@@ -83,7 +83,7 @@ pub(crate) fn frame(batch: &Batch, read: Option<&[String]>, out: &mut Vec<u8>) -
     rows::frame(Down::View, None, &[], out, |out| describe(batch, read, as_arrow, out))
 }
 
-/// Appends a header with a batch's column names, row count and size. Then appends the cells of the columns in `read`,
+/// Appends a header with a batch's column names, row count, size, and the positions of its columns of objects. Then appends the cells of the columns in `read`,
 /// or of all columns if `read` is `None`.
 pub(crate) fn describe(
     batch: &Batch,
@@ -99,19 +99,21 @@ pub(crate) fn describe(
     });
     let sent = narrow.as_ref().unwrap_or(batch);
 
+    let objects = (0..names.len()).filter(|n| batch.is_column_of_objects(*n)).map(|n| Value::Int(n as i128)).collect();
     let names = Value::List(names.iter().map(|name| Value::text(name.as_bytes())).collect());
-    begin(names, batch.len(), batch.size(), as_arrow, out);
+    begin(names, batch.len(), batch.size(), as_arrow, objects, out);
     rows::content(sent, as_arrow, out)
 }
 
 /// Appends the header of `describe` for pickled rows, which have no column names.
 pub(super) fn begin_rows(len: usize, size: usize, out: &mut Vec<u8>) {
     let is_arrow = false;
-    begin(Value::Null, len, size, is_arrow, out);
+    begin(Value::Null, len, size, is_arrow, Vec::new(), out);
 }
 
-fn begin(names: Value<'_>, len: usize, size: usize, is_arrow: bool, out: &mut Vec<u8>) {
-    let fields = vec![names, Value::Int(len as i128), Value::Int(size as i128), Value::Bool(is_arrow)];
+fn begin(names: Value<'_>, len: usize, size: usize, is_arrow: bool, objects: Vec<Value<'_>>, out: &mut Vec<u8>) {
+    let [len, size] = [len, size].map(|n| Value::Int(n as i128));
+    let fields = vec![names, len, size, Value::Bool(is_arrow), Value::List(objects)];
     let mut head = Vec::new();
     tags::write(&Value::Tuple(fields), mark::LIST, &mut head);
 

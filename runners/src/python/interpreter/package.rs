@@ -68,8 +68,8 @@ const EMBEDDED: Programs = package!(
         "record_table" "sequence" "session" "spellings" "stored" "stream" "tables" "user_tracebacks" "value_types";
     "_codec/": "__init__" "array_columns" "arrow" "batches" "blocks" "cast_columns" "casts" "cells" "classes" "columns"
         "conversions" "declared_columns" "declared_results" "detached" "flat_results" "frames" "held_values"
-        "inference" "key_kinds" "keys" "large_group" "libraries" "moments" "nearest" "nested" "numpy_columns" "readings"
-        "results" "rules" "schemas" "series" "tables" "tags" "tensors" "types" "values" "zones";
+        "inference" "key_kinds" "keys" "large_group" "libraries" "moments" "nearest" "nested" "numpy_columns" "objects"
+        "readings" "results" "rules" "schemas" "series" "tables" "tags" "tensors" "types" "values" "zones";
     "_connectors/": "__init__" "files" "fragments" "sink";
     "_dataset/": "__init__" "across_rows" "actions" "annotations" "arguments" "base" "cast_types" "check" "dataset"
         "declarations" "given_records" "iteration" "joins" "keys_method" "keywords" "known_columns"

@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 
 use gristmill_engine::row::{Batch, Outline, Value};
 
-use crate::python::codec::marshal::{Reader, mark};
+use crate::python::codec::marshal::Reader;
 use crate::python::codec::pairs::DAMAGED;
-use crate::python::codec::tags;
+use crate::python::codec::{objects, tags};
 
 /// Maximum number of distinct names, and of the fields of all templates together.
 const MAX_NAMES: usize = 10_000;
@@ -194,17 +194,8 @@ impl Census {
 }
 
 /// Reads a marshalled dictionary whose keys are strings. `None` for any other value.
-fn row_of(value: &[u8]) -> Option<Value<'_>> {
-    let mut reader = Reader(value.strip_prefix(&[mark::DICT])?);
-    let mut fields = Vec::new();
-    loop {
-        match reader.byte()? {
-            mark::STR => {}
-            mark::NULL => return Some(Value::Struct(fields)),
-            _ => return None,
-        }
-        let name = reader.sized()?;
-        let cell = tags::read_value(&mut Reader(reader.value()?));
-        fields.push((name.into(), cell.unwrap_or(UNTYPED)));
-    }
+fn row_of<'v>(value: &'v [u8]) -> Option<Value<'v>> {
+    let field =
+        |(name, cell): (&'v [u8], &'v [u8])| (name.into(), tags::read_value(&mut Reader(cell)).unwrap_or(UNTYPED));
+    Some(Value::Struct(objects::fields_of(value)?.into_iter().map(field).collect()))
 }

@@ -5,8 +5,8 @@ use std::borrow::Borrow;
 use gristmill_engine::convert::Encoder;
 use gristmill_engine::error::{Advice, Message};
 use gristmill_engine::format::records;
-use gristmill_engine::order::{Items, KeyedWriter, Ties};
-use gristmill_engine::row::{Batch, Column, Value};
+use gristmill_engine::order::{self, Items, KeyedWriter, Ties};
+use gristmill_engine::row::{Batch, Column, Masked, Value};
 use gristmill_engine::runner::{Counters, FileEnd, frames};
 use gristmill_engine::stats::counters::COUNTED_RECORDS;
 use gristmill_engine::steps::Join;
@@ -47,8 +47,11 @@ pub(crate) struct Outlet {
     pub(crate) census: Option<Census>,
     /// Set for [`End::Totals`].
     pub(crate) totals: Option<Table>,
-    /// The columns that a row or a batch must have.
+    /// The columns that a batch must have, and a row too unless `allows_absent_keys`.
     needed_columns: Vec<String>,
+    pub(crate) allows_absent_keys: bool,
+    /// See [`Route::announced_columns`](crate::python::plan::Route::announced_columns).
+    pub(crate) announced_columns: Vec<String>,
     /// Set if a sort reads the records.
     sort_keys: Option<SortKeys>,
     pruner: Option<Pruner>,
@@ -134,7 +137,8 @@ impl Outlet {
         Ok(())
     }
 
-    fn packs(&self) -> bool {
+    /// Whether a later pass moves single rows of its batches.
+    fn is_gathered(&self) -> bool {
         matches!(self.end, End::Rows | End::Shuffle(_)) || self.end.keys().is_some()
     }
 
@@ -147,11 +151,35 @@ impl Outlet {
     /// Whether [`Outlet::batch`] can write this batch.
     pub(crate) fn accepts(&self, batch: &Batch) -> bool {
         let needed = &self.needed_columns;
-        let has_needed_columns = needed.is_empty() || batch.select(needed).is_some();
+        let has_needed_columns = needed.is_empty() || batch.select(needed).is_some_and(|needed| !needed.has_objects());
         if !has_needed_columns {
             return false;
         }
-        if self.packs() { batch.can_be_packed() } else { true }
+        if self.is_gathered() {
+            return batch.can_be_gathered();
+        }
+        matches!(self.end, End::Batches | End::Count) || !batch.has_objects()
+    }
+
+    /// Whether [`Outlet::masked`] can write these rows.
+    pub(crate) fn accepts_masked(&self, rows: &Masked) -> bool {
+        self.allows_absent_keys || rows.mask.has_all(self.needed_columns.iter())
+    }
+
+    /// Writes rows as [`Outlet::take_rows`] does. `has_inferred_types` is false if a column has a type that its values
+    /// alone would not give it.
+    pub(crate) fn masked(&mut self, rows: &Masked, has_inferred_types: bool, out: &mut Vec<u8>) -> Result<(), Message> {
+        if has_inferred_types
+            && self.needed_columns.is_empty()
+            && let Some(encoder) = &mut self.encoder
+            && let Some(batch) = rows.as_table()
+        {
+            let is_encoded = encoder.built_rows(batch, out)?;
+            if is_encoded {
+                return Ok(());
+            }
+        }
+        self.write_rows(&rows.rows()?, None, out)
     }
 
     pub(crate) fn batch(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), Message> {
@@ -179,7 +207,10 @@ impl Outlet {
                 Ok(batch.store(&mut self.record, out)?)
             }
             (_, End::Pairs | End::Batches) => Ok(batch.store(&mut self.record, out)?),
-            (_, End::Rows) => self.pack(batch, out),
+            (_, End::Rows) => {
+                self.keyed.flush(out)?;
+                Ok(order::even::write_blocks(batch, &mut self.record, out)?)
+            }
             _ => self.write_by_columns(batch, out),
         }
     }
@@ -261,9 +292,13 @@ impl Outlet {
             return self.write_keyed(&batch, keys, out);
         }
 
-        let rows = view.rows()?;
-        if view.keys.is_none() {
-            let is_taken = self.take_rows(&rows, out)?;
+        self.write_rows(&view.rows()?, view.keys.as_deref(), out)
+    }
+
+    /// Writes rows that have the needed columns. `keys` has the marshalled key of each, if a function has chosen them.
+    fn write_rows(&mut self, rows: &[Value<'_>], keys: Option<&[&[u8]]>, out: &mut Vec<u8>) -> Result<(), Message> {
+        if keys.is_none() {
+            let is_taken = self.take_rows(rows, out)?;
             if is_taken {
                 return Ok(());
             }
@@ -272,7 +307,7 @@ impl Outlet {
         let mut list = Vec::new();
         begin(mark::LIST, 2 * rows.len(), &mut list);
         for (n, row) in rows.iter().enumerate() {
-            match &view.keys {
+            match keys {
                 Some(keys) => list.extend_from_slice(keys[n]),
                 None => list.push(mark::NONE),
             }
@@ -300,21 +335,6 @@ impl Outlet {
             kept_keys.push(keys.get(*row as usize));
         }
         Ok(self.keyed.push(&batch.only(&rows)?, kept_keys, out)?)
-    }
-
-    /// Appends a pair without a key for each row of a batch, or one pair for an empty batch.
-    fn pack(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), Message> {
-        self.keep_metadata(batch, out)?;
-        self.keyed.flush(out)?;
-        batch.pack(&mut |[head, cells]| {
-            self.record.clear();
-            self.record.push(mark::NONE);
-            begin(mark::PACKED, head.len() + cells.len(), &mut self.record);
-            self.record.extend_from_slice(head);
-            self.record.extend_from_slice(cells);
-            records::write(&self.record, out);
-        })?;
-        Ok(())
     }
 
     /// Whether the pair whose key is in `self.record` must be written.
@@ -351,7 +371,7 @@ impl Outlet {
 
         let needed_columns = self.needed_columns.clone();
         let is_complete = |row: &Value<'_>| needed_columns.iter().all(|name| row.field(name).is_some());
-        if !rows.iter().all(is_complete) {
+        if !self.allows_absent_keys && !rows.iter().all(is_complete) {
             return Ok(false);
         }
         if let Some(totals) = &mut self.totals {
@@ -391,19 +411,13 @@ impl Outlet {
             return Ok(true);
         }
 
-        let mut reader = Reader(pairs);
-        let mut values = Vec::new();
         if self.encoder.is_some() || self.totals.is_some() {
-            let mut rows = Vec::new();
-            while let Some(key) = reader.byte() {
-                match tags::read_value(&mut reader) {
-                    Some(row @ Value::Struct(_)) if key == mark::NONE => rows.push(row),
-                    _ => return Ok(false),
-                }
-            }
+            let Some(rows) = pairs::rows(pairs) else { return Ok(false) };
             return self.take_rows(&rows, out);
         }
 
+        let mut reader = Reader(pairs);
+        let mut values = Vec::new();
         while let Some(key) = reader.byte() {
             match reader.value() {
                 Some(value) if key == mark::NONE => values.push(value),
@@ -488,6 +502,13 @@ impl Outlet {
     /// Appends the last records, and adds to the task's counters.
     pub(crate) fn finish(&mut self, counters: &mut Counters, out: &mut Vec<u8>) -> Result<(), Message> {
         self.keyed.flush(out)?;
+        if !self.announced_columns.is_empty() {
+            // A pair without a key is no row of the join.
+            let fields = self.announced_columns.iter().map(|name| (name.as_bytes().into(), Value::Null));
+            let mut pair = vec![mark::NONE];
+            tags::write(&Value::Struct(fields.collect()), mark::LIST, &mut pair);
+            records::write(&pair, out);
+        }
         if matches!(self.end, End::Side(_)) && self.number > 0 {
             counters.insert(Join::EXTRA_BYTES_COUNTER.into(), self.number as i64);
         }

@@ -4,7 +4,8 @@
 //! ```text
 //! view:    (rows, number of columns, source, numbers of its rows) | (name, column)* | perhaps a list with a key for each row
 //! source:  the number of a batch that is held, a stream of Arrow, or None
-//! column:  its number in the source, a list of cells, or (kind, bytes, levels, missing rows) for `Batch::of_numbers`
+//! column:  its number in the source, a list of cells, a marshalled list of objects,
+//!          or (kind, bytes, levels, missing rows) for `Batch::of_numbers`
 //! ```
 //!
 //! Each part is in marshal's format. Row numbers and list lengths are packed into `bytes`, with 32 bits for each.
@@ -13,7 +14,7 @@ use gristmill_engine::error::Message;
 use gristmill_engine::row::{Batch, Level, Value};
 
 use crate::python::codec::marshal::{Reader, mark};
-use crate::python::codec::tags;
+use crate::python::codec::{objects, tags};
 
 const INVALID: &str = "its view of a batch is invalid";
 const UNREADABLE: &str = "its function failed on a Parquet row whose other columns cannot be read";
@@ -123,6 +124,7 @@ impl<'v> View<'v> {
         let column = |(name, column)| {
             let column = match column {
                 Value::List(cells) if cells.len() == rows => Column::of_cells(cells),
+                Value::Bytes(list) => Column::New(objects::column_of(&list).filter(|batch| batch.len() == rows)?),
                 Value::Tuple(parts) => Column::New(of_numbers(rows, &parts)?),
                 index if count(&index).is_some() => Column::Kept(positions.next()?),
                 _ => return None,

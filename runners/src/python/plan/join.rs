@@ -1,10 +1,10 @@
-//! Joins rows on named columns. `JoinRows` in `_operators/joins.py` produces the same columns for rows that are
-//! dictionaries.
+//! Joins rows on named columns. `JoinRows` in `_operators/joins.py` produces the same columns for dictionaries
+//! that a function will get.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use gristmill_engine::join::{How, LEFT, RIGHT};
-use gristmill_engine::row::Batch;
+use gristmill_engine::row::{Batch, Masked, Shape};
 use serde::Deserialize;
 
 #[derive(Clone, Debug, Deserialize)]
@@ -36,6 +36,11 @@ impl ByName {
     /// Whether both sides have a key column of this name. The result has that column only once.
     fn is_shared(&self, name: &str) -> bool {
         self.keys[LEFT].iter().zip(&self.keys[RIGHT]).any(|(left, right)| left == name && right == name)
+    }
+
+    /// The name of a right column in the result. `is_taken` means that the left side has that name.
+    fn name_in_result(&self, name: &str, is_taken: bool) -> String {
+        if is_taken && !self.is_shared(name) { format!("{name}{}", self.suffix) } else { name.into() }
     }
 
     /// The names that belong to the left side even if a row lacks them. `schemas` are those that the task has seen.
@@ -83,8 +88,7 @@ impl ByName {
                 continue;
             }
 
-            let is_taken = left_position.is_some() || left_names.contains(name);
-            let name = if is_taken { format!("{name}{}", self.suffix) } else { name.into() };
+            let name = self.name_in_result(name, left_position.is_some() || left_names.contains(name));
             if positions.contains_key(&name) || left_names.contains(&name) {
                 return Err(format!(
                     "the join would give a row two columns '{name}'; rename one, or choose another suffix"
@@ -96,5 +100,28 @@ impl ByName {
 
         let columns: Vec<_> = columns.iter().map(|column| (column.name.as_str(), column.batch, column.index)).collect();
         Batch::of_columns(left.len(), &columns)
+    }
+
+    /// Like [`ByName::zipped`], for rows that differ in their fields. `None` if two columns would have the same name.
+    pub(crate) fn zipped_masked(
+        &self,
+        [left, right]: [Masked; 2],
+        has_left: bool,
+        left_names: &BTreeSet<String>,
+    ) -> Option<Masked> {
+        let left_columns: BTreeSet<_> = left.batch.names().into_iter().collect();
+        let mask = left.mask.zip(&right.mask, |left_shape: &Shape, right_shape: &Shape| {
+            let mut shape = left_shape.clone();
+            for name in right_shape {
+                if !(self.is_shared(name) && left_shape.contains(name)) {
+                    let is_taken = left_columns.contains(name.as_str()) || left_names.contains(name);
+                    shape.push(self.name_in_result(name, is_taken));
+                }
+            }
+            shape
+        });
+
+        let batch = self.zipped(&[left.batch, right.batch], has_left, left_names).ok()?;
+        Some(Masked { batch, mask })
     }
 }

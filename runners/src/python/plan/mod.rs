@@ -29,7 +29,7 @@ pub(crate) use sort::{Descends, Sort, SortKeys};
 const MAX_ACTORS: usize = 256;
 
 /// The version of the plans that this build runs, as in `_worker/plan.py`.
-const VERSION: u32 = 15;
+const VERSION: u32 = 16;
 
 /// The value of `--plan`.
 #[derive(Clone, Debug, Deserialize)]
@@ -213,9 +213,7 @@ impl Plan {
 
         let step = self.graph.steps.get(pass.step)?;
         match self.natives.get(&pass.step) {
-            Some(Native::Parts(parts)) if step.concatenates() => {
-                Some(Box::new(RunnerJob::concatenating(pass, Some(*parts))))
-            }
+            Some(Native::Parts(parts)) if step.concatenates() => Some(Box::new(order::even::job(pass, *parts))),
             _ if step.concatenates() => Some(Box::new(RunnerJob::concatenating(pass, None))),
             Some(Native::Sort(sort)) if self.sort(pass).is_none() => Some(Box::new(sort.job())),
             Some(Native::Totals(merging)) => Some(Box::new(AppJob(merging.app()))),

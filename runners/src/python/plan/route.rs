@@ -21,13 +21,15 @@ pub(crate) struct Route {
     pub(crate) takes: Takes,
     /// For [`Takes::Views`] and [`End::Totals`], the columns that the task reads; `None` if they may read any.
     pub(crate) reads: Option<Vec<String>>,
-    /// For [`Takes::Views`]: set if the task calls no function, and this program can apply all its operators to batches.
+    /// Set if the task calls no function, and this program has all its operators.
     pub(crate) operators: Option<Vec<operators::Operator>>,
     pub(crate) end: End,
     /// For [`End::Count`]: whether each task writes its number with its count.
     pub(crate) counts_by_task: bool,
-    /// For [`End::Side`]: whether the interpreter must write column names that the rows may not show.
-    announces_columns: bool,
+    /// For [`End::Side`]: column names that the rows may not show. An unmatched row of the other side gets them too.
+    pub(crate) announced_columns: Vec<String>,
+    /// Whether a row may lack a key column, which then counts as null.
+    pub(crate) allows_absent_keys: bool,
     /// See [`Scan`](gristmill_engine::row::Scan).
     pub(super) batch_rows: Option<u64>,
     pub(crate) keeps_empty: bool,
@@ -77,7 +79,7 @@ impl Route {
 
     /// Whether the task may start without an interpreter.
     pub(crate) fn may_do_without_interpreter(&self) -> bool {
-        self.calls_no_function() && self.end != End::Pairs && !self.announces_columns
+        self.calls_no_function() && self.end != End::Pairs
     }
 
     pub(super) fn only_finds_columns(&self) -> bool {
@@ -110,7 +112,7 @@ pub(crate) enum End {
     /// Like `Batches`, for one side of a join on these columns. A row that is not in a batch is written with these
     /// columns as its key.
     Side(Vec<String>),
-    /// A dataset with one record per row, so that it can be split at any row.
+    /// A dataset that can be split at any row: its batches are small blocks.
     Rows,
     /// The input of a sort, with these columns as the keys.
     Keys(Vec<String>),

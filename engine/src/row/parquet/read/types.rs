@@ -10,8 +10,8 @@ use parquet::basic::Type as Physical;
 use parquet::errors::ParquetError;
 use parquet::file::metadata::ParquetMetaData;
 
-use crate::row::parquet::annotations;
 use crate::row::parquet::leaves::with_leaves;
+use crate::row::parquet::{annotations, opaque};
 
 /// The original types of the leaf columns, from the Arrow schema that the writer stored in the file.
 fn written_leaves(metadata: &ArrowReaderMetadata) -> Option<Vec<DataType>> {
@@ -32,6 +32,7 @@ pub(super) fn corrected(footer: ParquetMetaData) -> Result<(Metadata, ArrowReade
     let stored_schema = footer.file_metadata().schema_descr_ptr();
     let footer = annotations::with_plain_intervals(footer)?;
     let metadata = ArrowReaderMetadata::try_new(footer.into(), Default::default())?;
+    opaque::refuse_objects(metadata.schema())?;
     let entries = metadata.schema().metadata.clone();
 
     let mut stored = stored_schema.columns().iter();

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use gristmill_engine::row::Value;
 
 use crate::python::codec::marshal::Reader;
-use crate::python::codec::tags;
+use crate::python::codec::{objects, tags};
 
 /// The field names of a value at any depth, and where it has floats.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -32,12 +32,24 @@ impl Shape {
 }
 
 /// The numbers of the rows of each shape, in the order of first occurrence. The rows are in marshal's format.
-pub(super) fn divide<'r>(rows: impl Iterator<Item = &'r [u8]>) -> Vec<Vec<usize>> {
+pub(super) fn by_types<'r>(rows: impl Iterator<Item = &'r [u8]>) -> Vec<Vec<usize>> {
+    let shape_of = |row| tags::read_value(&mut Reader(row)).as_ref().map_or(Shape::Other, Shape::of);
+    divide(rows.map(|row| (shape_of(row), names_of(row))))
+}
+
+/// Like [`by_types`], but only the names of a row's own fields count.
+pub(super) fn by_names<'r>(rows: impl Iterator<Item = &'r [u8]>) -> Vec<Vec<usize>> {
+    divide(rows.map(names_of))
+}
+
+fn names_of(row: &[u8]) -> Option<Vec<&[u8]>> {
+    Some(objects::fields_of(row)?.into_iter().map(|(name, _)| name).collect())
+}
+
+fn divide(shapes: impl Iterator<Item: Ord>) -> Vec<Vec<usize>> {
     let mut parts: Vec<Vec<usize>> = Vec::new();
     let mut positions = BTreeMap::new();
-    for (number, row) in rows.enumerate() {
-        let value = tags::read_value(&mut Reader(row));
-        let shape = value.as_ref().map_or(Shape::Other, Shape::of);
+    for (number, shape) in shapes.enumerate() {
         let position = *positions.entry(shape).or_insert(parts.len());
         if position == parts.len() {
             parts.push(Vec::new());

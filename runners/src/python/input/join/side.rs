@@ -30,7 +30,7 @@ impl Templates {
     pub(super) fn add(&mut self, bytes: &[u8]) -> Result<bool, String> {
         let is_new = self.digests.insert(Digest::of(bytes));
         if is_new {
-            let template = Batch::read_arrow(bytes)?;
+            let template = Batch::read_own_arrow(bytes)?;
             let blank_row = Batch::blank(std::slice::from_ref(&template), 1)?;
             self.blank_size = self.blank_size.max(blank_row.size());
             self.all.push(template);

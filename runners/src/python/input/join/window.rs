@@ -1,5 +1,5 @@
-//! Collects the pairs of rows that a join has matched. Emits them as batches if one side is a table, or else sends them
-//! to the interpreter.
+//! Collects the pairs of rows that a join has matched. Emits them as batches, which have a mask unless one side is a
+//! table. Dictionaries that a function will get are joined by the interpreter.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,13 +7,13 @@ use gristmill_engine::error::Message;
 use gristmill_engine::join::{LEFT, Pairs, RIGHT};
 use gristmill_engine::mem::digest::Digest;
 use gristmill_engine::order::{self, Content, HeldRow, Items};
-use gristmill_engine::row::{Batch, Value};
+use gristmill_engine::row::{Batch, Mask, Masked, Value};
 
 use super::shapes;
 use super::side::{Templates, unwrap_single_column};
 use crate::python::codec::marshal::{Reader, begin, mark};
 use crate::python::codec::pairs::DAMAGED;
-use crate::python::codec::{key, tags};
+use crate::python::codec::{key, objects, tags};
 use crate::python::frame::{self, CACHED, Down};
 use crate::python::input::probe::KeyTypes;
 use crate::python::input::router::Router;
@@ -26,8 +26,8 @@ const FULL_BYTES: usize = 4 << 20;
 const MAX_SHAPES: usize = 256;
 /// In a `Matches` frame, each pair is a key, a value, and a list of matches.
 const ITEMS_PER_MATCH: usize = 3;
-const LOST_TYPES: &str = "a join turns a table's rows into Python's values, and so loses their types, because Arrow would change the \
-                          rows of the other side; give those the same fields, each of one plain type";
+const LOST_TYPES: &str = "a join turns a table's rows into Python's values, and so loses their types, because the rows of the other \
+                          side have values that only pickle can store, or hundreds of different sets of fields";
 
 #[derive(Clone, Copy)]
 pub(super) enum Row<'r> {
@@ -99,24 +99,36 @@ impl Side {
             Self::Values(values) => values,
         };
 
-        let read_row = |value| tags::read_value(&mut Reader(value)).filter(|row| matches!(row, Value::Struct(_)));
-        let rows: Vec<_> = values.iter().map(read_row).collect::<Option<_>>()?;
+        let rows = read_rows(values)?;
         if merges { Batch::of_unpadded_rows(&rows) } else { Batch::of_exact_rows(&rows) }
     }
 
-    fn into_values(self) -> Result<Items, Message> {
-        let batch = match self {
-            Self::Table(batch) => batch,
-            Self::Values(values) => return Ok(values),
-        };
-
-        let mut values = Items::default();
-        for row in batch.rows() {
-            let row = row?;
-            values.push_with(|bytes| tags::write(&row, mark::LIST, bytes));
+    /// The rows as a batch, with objects if [`Side::as_batch`] gives none.
+    fn as_any_batch(&self, merges: bool) -> Option<Batch> {
+        match self {
+            Self::Table(batch) => Some(batch.clone()),
+            Self::Values(values) => self.as_batch(merges).or_else(|| objects::batch_of(values)),
         }
-        Ok(values)
     }
+
+    fn as_masked(&self) -> Option<Masked> {
+        match self {
+            Self::Table(batch) => Some(Masked { batch: batch.clone(), mask: Mask::of_table(batch) }),
+            Self::Values(values) => Masked::of_rows(&read_rows(values)?),
+        }
+    }
+
+    fn into_values(self) -> Result<Items, Message> {
+        match self {
+            Self::Table(batch) => objects::rows_of(&batch),
+            Self::Values(values) => Ok(values),
+        }
+    }
+}
+
+fn read_rows(values: &Items) -> Option<Vec<Value<'_>>> {
+    let read_row = |value| tags::read_value(&mut Reader(value)).filter(|row| matches!(row, Value::Struct(_)));
+    values.iter().map(read_row).collect()
 }
 
 pub(super) struct Window {
@@ -262,7 +274,10 @@ impl Window {
         }
 
         if has_types && let Some(values) = values {
-            let alike = shapes::divide(values.iter());
+            let mut alike = shapes::by_types(values.iter());
+            if alike.len() > MAX_SHAPES {
+                alike = shapes::by_names(values.iter());
+            }
             if (2..=MAX_SHAPES).contains(&alike.len()) {
                 for numbers in alike {
                     let chosen = [sides[LEFT].chosen(&numbers)?, sides[RIGHT].chosen(&numbers)?];
@@ -270,7 +285,20 @@ impl Window {
                 }
                 return Ok(());
             }
+
+            if let [Some(left), Some(right)] = sides.each_ref().map(|side| side.as_any_batch(router.merges())) {
+                let joined = self.join.zipped(&[left, right], has_left, left_names)?;
+                return router.batch(&joined, out);
+            }
             router.note.get_or_insert(LOST_TYPES);
+        } else if router.is_bypassing()
+            && let [Some(left), Some(right)] = sides.each_ref().map(Side::as_masked)
+            && let Some(joined) = self.join.zipped_masked([left, right], has_left, left_names)
+        {
+            let is_taken = router.take_masked(joined, out)?;
+            if is_taken {
+                return Ok(());
+            }
         }
 
         let [left, right] = sides;
@@ -345,7 +373,20 @@ fn emit_alone(rows: Side, router: &mut Router, out: &mut Vec<u8>) -> Result<(), 
 
     match rows {
         Side::Table(batch) => router.batch(&batch, out)?,
-        Side::Values(values) => send_values(values.iter().map(|row| (row, NO_COLUMNS)), &BTreeSet::new(), router),
+        Side::Values(values) => {
+            let mut pairs = Vec::new();
+            if router.is_bypassing() {
+                for row in values.iter() {
+                    pairs.push(mark::NONE);
+                    pairs.extend_from_slice(row);
+                }
+            }
+
+            let is_taken = router.take_pairs(&pairs, out)?;
+            if !is_taken {
+                send_values(values.iter().map(|row| (row, NO_COLUMNS)), &BTreeSet::new(), router);
+            }
+        }
     }
     Ok(())
 }

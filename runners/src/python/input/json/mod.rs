@@ -7,6 +7,7 @@ mod sinks;
 
 use gristmill_engine::codec::charset::check_utf8;
 use gristmill_engine::error::Message;
+use gristmill_engine::operators::Chain;
 use gristmill_engine::runner::BadRecord;
 
 use super::partition::Partition;
@@ -48,10 +49,15 @@ impl JsonRows {
             self.count(block, &columns, census);
             router.skip(block.len());
             is_routed = true;
-        } else if router.takes_values()
-            && let Some(rows) = self.rows(block, &columns, u64::MAX).finish()
-        {
-            is_routed = router.rows(&rows, block.len(), out)?;
+        } else if router.takes_values() {
+            let selected = router.operators.as_ref().and_then(Chain::selected_columns).map(Vec::from);
+            let fields = match &selected {
+                Some(names) if self.may_narrow(&columns) => Fields::Read(names),
+                _ => Fields::of(&columns),
+            };
+            if let Some(rows) = self.rows(block, fields, u64::MAX).finish() {
+                is_routed = router.rows(&rows, block.len(), out)?;
+            }
         }
         if !is_routed {
             self.bad.truncate(earlier_bad);
@@ -65,16 +71,22 @@ impl JsonRows {
 
     /// Adds the records of a block to a census.
     fn count(&mut self, block: &[u8], columns: &[String], census: &mut Census) {
-        let records = self.rows(block, columns, census.room()).into_records();
+        let records = self.rows(block, Fields::of(columns), census.room()).into_records();
         census.rows(&records);
+    }
+
+    /// Whether a line alone gives all fields of its row.
+    fn may_narrow(&self, columns: &[String]) -> bool {
+        columns.is_empty() && self.partition.is_empty()
     }
 
     /// Pickles the rows of a block, and appends their frame for the interpreter.
     fn send_pickled(&mut self, block: &[u8], columns: &[String], router: &mut Router) {
         // `whole` completes a view from its lines alone, which lack the cells of folders.
-        let may_narrow = columns.is_empty() && self.partition.is_empty();
         let (kind, fields) = match &router.reads {
-            Some(reads) if router.takes == Takes::Views && may_narrow => (Down::View, Fields::Read(reads)),
+            Some(reads) if router.takes == Takes::Views && self.may_narrow(columns) => {
+                (Down::View, Fields::Read(reads))
+            }
             _ => (Down::Rows, Fields::of(columns)),
         };
         let offsets = self.pickle(block, fields);
@@ -120,7 +132,7 @@ impl JsonRows {
     }
 
     /// Parses lines until it has `max_rows` rows. Later lines may be invalid.
-    fn rows<'b>(&mut self, block: &'b [u8], columns: &'b [String], max_rows: u64) -> Rows<'b> {
+    fn rows<'b>(&mut self, block: &'b [u8], fields: Fields<'b>, max_rows: u64) -> Rows<'b> {
         let mut rows = Rows::default();
         let partition = self.partition.clone();
         self.each_line(block, |text, _| {
@@ -129,7 +141,7 @@ impl JsonRows {
                 return Ok(());
             }
 
-            let parsed = Parser::new(text).line_in(&partition, Fields::of(columns), &mut rows);
+            let parsed = Parser::new(text).line_in(&partition, fields, &mut rows);
             if parsed.is_err() {
                 rows.return_to(mark);
             }
