@@ -212,8 +212,6 @@ pub fn fuzz(bytes: &[u8]) {
     if let Ok(block) = gristmill_engine::order::Block::read(bytes) {
         let _ = block.pieces(0..block.row_count(), true);
     }
-    let mut packed = gristmill_engine::row::Unpacker::default();
-    let _ = packed.push(bytes).map(|()| packed.take(true));
     let _ = input::router::Router::new(Takes::Views, Default::default()).write_view(bytes, &mut Vec::new());
     let _ = input::router::operate(bytes);
     let _ = (frame::first(bytes), frame::Address::split(bytes));

@@ -1,6 +1,6 @@
 //! Preserves schema metadata, such as that of GeoParquet, which describes a table as a whole.
 //!
-//! Packed rows omit this metadata. Instead, each task sends it through the shuffle once, in a batch that has [only
+//! Blocks omit this metadata. Instead, each task sends it through the shuffle once, in a batch that has [only
 //! metadata](Batch::only_metadata). If a column's own metadata is large, it is moved into an entry of that batch too.
 //! Until the output is written, the column holds only the key of that entry.
 
