@@ -18,13 +18,20 @@ pub(crate) fn put(bytes: &[u8], out: &mut Vec<u8>) {
     }
 }
 
-/// Appends bytes without their length. Up to 16 bytes are copied with two stores, which avoids calling `memcpy`.
+/// Appends bytes without their length. Up to 32 bytes are copied with two stores, which avoids calling `memcpy`.
 #[inline(always)]
 pub(crate) fn append(bytes: &[u8], out: &mut Vec<u8>) {
-    if bytes.len() > 16 {
+    if bytes.len() > 32 {
         return out.extend_from_slice(bytes);
     }
+
     let len = out.len() + bytes.len();
+    if let (Some(first), Some(last)) = (bytes.first_chunk::<16>(), bytes.last_chunk::<16>()) {
+        out.extend_from_slice(first);
+        out.truncate(len - last.len());
+        return out.extend_from_slice(last);
+    }
+
     let padded = pack(bytes).map(u64::to_le_bytes);
     out.extend_from_slice(padded.as_flattened());
     out.truncate(len);
@@ -71,7 +78,7 @@ mod tests {
     proptest! {
         #[test]
         fn strings_are_read_back_unless_they_are_cut_short(
-            string in prop_oneof![vec(any::<u8>(), 0..4), vec(any::<u8>(), 253..258)],
+            string in prop_oneof![vec(any::<u8>(), 0..35), vec(any::<u8>(), 253..258)],
             rest in vec(any::<u8>(), 0..3),
         ) {
             let mut bytes = vec![7];

@@ -161,7 +161,8 @@ fn write_tagged(tag: u8, n: u128, out: &mut Vec<u8>) {
     write_number(n, out);
 }
 
-fn write_number(mut n: u128, out: &mut Vec<u8>) {
+/// Appends a number in LEB128.
+pub(super) fn write_number(mut n: u128, out: &mut Vec<u8>) {
     while n >= 0x80 {
         out.push(n as u8 | 0x80);
         n >>= 7;

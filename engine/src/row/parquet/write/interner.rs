@@ -1,6 +1,7 @@
 //! The dictionary of a column chunk: numbers its distinct values in the order of their first occurrence.
 
 use crate::mem::hash::{INLINE, Seed, hash_long, hash_short, pack};
+use crate::mem::prefixed;
 
 const FREE: u32 = u32::MAX;
 const MIN_SLOTS: usize = 64;
@@ -28,7 +29,7 @@ pub(super) struct Interner {
 #[inline(always)]
 pub(super) fn write_text(text: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(&(text.len() as u32).to_le_bytes());
-    out.extend_from_slice(text);
+    prefixed::append(text, out);
 }
 
 impl Interner {

@@ -2,6 +2,8 @@
 //!
 //! Source: "Encodings.md" of the Parquet format.
 
+use crate::row::stored::write_number;
+
 /// Bit-packed values come in groups of this many.
 const GROUP: usize = 8;
 /// Fewer equal values than this are not worth a run of their own. It is a multiple of [`GROUP`].
@@ -19,7 +21,7 @@ pub(super) fn write<T: Copy + Eq + Into<u32>>(mut numbers: &[T], width: u32, out
     while let Some(&first) = numbers.first() {
         let run_len = leading_equals(numbers, first);
         if run_len >= MIN_RUN || run_len == numbers.len() {
-            write_header(2 * run_len, out);
+            write_number(2 * run_len as u128, out);
             out.extend_from_slice(&first.into().to_le_bytes()[..width.div_ceil(8) as usize]);
             numbers = &numbers[run_len..];
             continue;
@@ -28,7 +30,7 @@ pub(super) fn write<T: Copy + Eq + Into<u32>>(mut numbers: &[T], width: u32, out
         let stretches = numbers[..numbers.len().min(MAX_PACKED)].chunks(MIN_RUN);
         let packed_len = stretches.take_while(|stretch| !are_all(stretch, stretch[0])).map(<[T]>::len).sum();
         let (packed, rest) = numbers.split_at(packed_len);
-        write_header(2 * packed_len.div_ceil(GROUP) + 1, out);
+        write_number(2 * packed_len.div_ceil(GROUP) as u128 + 1, out);
         pack(packed, width, out);
         numbers = rest;
     }
@@ -44,15 +46,6 @@ fn leading_equals<T: Copy + Eq>(numbers: &[T], value: T) -> usize {
     let (stretches, _) = numbers.as_chunks::<MIN_RUN>();
     let whole = MIN_RUN * stretches.iter().take_while(|stretch| are_all(*stretch, value)).count();
     whole + numbers[whole..].iter().take_while(|number| **number == value).count()
-}
-
-/// Appends a number in LEB128.
-fn write_header(mut header: usize, out: &mut Vec<u8>) {
-    while header >= 0x80 {
-        out.push(header as u8 | 0x80);
-        header >>= 7;
-    }
-    out.push(header as u8);
 }
 
 /// Appends the bits of each number, and pads the last group with zeros.
