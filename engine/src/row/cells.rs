@@ -71,7 +71,8 @@ impl<'v> Cells<'v> {
         }
     }
 
-    pub(crate) fn to_values(&self) -> Vec<Value<'v>> {
+    /// The cells, each as a `Value`.
+    pub fn to_values(&self) -> Vec<Value<'v>> {
         match self {
             Self::Nulls(count) => vec![Value::Null; *count],
             Self::Ints(ints) => values_of(ints, |n| Value::Int(i128::from(n))),

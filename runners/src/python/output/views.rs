@@ -11,7 +11,7 @@
 //! Each part is in marshal's format. Row numbers and list lengths are packed into `bytes`, with 32 bits for each.
 
 use gristmill_engine::error::Message;
-use gristmill_engine::row::{Batch, Level, Value};
+use gristmill_engine::row::{Batch, Cells, Level, Value};
 
 use crate::python::codec::marshal::{Reader, mark};
 use crate::python::codec::{objects, tags};
@@ -32,7 +32,7 @@ enum Column<'v> {
     Kept(usize),
     /// A batch of one column.
     New(Batch),
-    /// Cells without a common type, each wrapped in a struct.
+    /// Cells without a common type.
     Mixed(Vec<Value<'v>>),
 }
 
@@ -162,9 +162,7 @@ impl<'v> View<'v> {
             let cells = match column {
                 Column::Kept(n) => self.kept.cells(*n)?,
                 Column::New(batch) => batch.cells(0)?,
-                Column::Mixed(structs) => {
-                    structs.iter().flat_map(Value::fields).map(|(_, cell)| cell.clone()).collect()
-                }
+                Column::Mixed(cells) => cells.clone(),
             };
             for (row, cell) in rows.iter_mut().zip(cells) {
                 row.push((name.as_bytes().into(), cell));
@@ -175,15 +173,15 @@ impl<'v> View<'v> {
 }
 
 impl<'v> Column<'v> {
-    fn of_cells(cells: Vec<Value<'v>>) -> Self {
-        let in_struct = |cell| Value::Struct(vec![(b""[..].into(), cell)]);
-        let structs: Vec<_> = cells.into_iter().map(in_struct).collect();
-        let batch = if structs.is_empty() {
-            Batch::of_rows(&[in_struct(Value::Null)]).and_then(|batch| batch.only(&[]).ok())
-        } else {
-            Batch::of_rows(&structs)
-        };
-        batch.map_or(Self::Mixed(structs), Self::New)
+    fn of_cells(values: Vec<Value<'v>>) -> Self {
+        let rows = values.len();
+        let mut cells = Cells::Nulls(0);
+        for value in values {
+            cells.push(value);
+        }
+
+        let batch = Batch::of_cells(&[b""], std::slice::from_ref(&cells), rows);
+        batch.map_or_else(|| Self::Mixed(cells.to_values()), Self::New)
     }
 }
 
