@@ -13,7 +13,10 @@ pub(super) fn apply(stage: &mut Stage, rows: &Masked) -> Option<Masked> {
     }
 
     match &stage.operator {
-        Operator::Expect { .. } => _ = rows.as_table()?,
+        Operator::Expect { .. } => {
+            let batch = stage.piece(rows.as_padded_table()?, 0)?.batch;
+            return Some(Masked { mask: Mask::of_table(&batch), batch });
+        }
         Operator::Unnest { names, separator, certain_fields } => {
             let unnest_next = |rows: Masked, name: &String| {
                 let certain = certain_fields.get(name).map_or(&[][..], Vec::as_slice);

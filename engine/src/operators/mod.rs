@@ -37,10 +37,11 @@ pub enum Operator {
     Fill {
         names: Vec<String>,
     },
-    /// Declines a batch unless it has these columns in this order, and some of them with these types. A task without
-    /// batches gives the columns with the types of `template`.
+    /// Declines a batch unless it has these columns, and some of them with these types. With `is_ordered`, it must have
+    /// just these, in this order. A task without batches gives the columns with the types of `template`.
     Expect {
         names: Vec<String>,
+        is_ordered: bool,
         types: Types,
         #[serde(default)]
         template: Types,
@@ -260,7 +261,10 @@ impl Stage {
                 is_complete.then(|| rearrange(batch, |name| Some(names.get(name).map_or(name, String::as_str))))?
             }
             Operator::Fill { names } => fill(batch, names),
-            Operator::Expect { names, types, .. } => is_expected(batch, names, types).then(|| batch.clone()),
+            Operator::Expect { names, is_ordered, types, .. } => {
+                let has_columns = if *is_ordered { batch.names() == *names } else { has_all(batch, names.iter()) };
+                (has_columns && batch.has_types_of(&types.0)).then(|| batch.clone())
+            }
             Operator::Explode { names, keeps_empty } => {
                 let (batch, sources, is_last) = batch.explode(names, *keeps_empty, start)?;
                 return Some(Piece { batch, is_last, sources: Some(sources) });
@@ -322,10 +326,6 @@ fn fill(batch: &Batch, names: &[String]) -> Option<Batch> {
     let mut columns = columns_of(batch);
     columns.extend(absent.map(|name| (name.as_str(), &nulls, 0)));
     assemble(batch.len(), &columns)
-}
-
-fn is_expected(batch: &Batch, names: &[String], types: &Types) -> bool {
-    batch.names() == names && batch.has_types_of(&types.0)
 }
 
 fn number(batch: &Batch, name: &str, first: i128) -> Option<Batch> {

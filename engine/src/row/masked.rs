@@ -3,7 +3,7 @@
 //! The batch has a column for each name, with nulls where a row lacks the field, and opaque wherever no type would keep
 //! the cells unchanged. The mask gives each row its *shape*: the names of its fields, in their order.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::schema::MAX_FIELDS;
 use super::{Batch, Value};
@@ -114,6 +114,18 @@ impl Masked {
     pub fn as_table(&self) -> Option<&Batch> {
         let names = self.batch.names();
         let is_table = self.mask.shapes.iter().all(|shape| *shape == names) && !self.batch.has_opaque_values();
+        is_table.then_some(&self.batch)
+    }
+
+    /// The batch, if a table of the rows is the same: it has the fields in the order in which they first occur, with
+    /// nulls for the absent ones.
+    pub(crate) fn as_padded_table(&self) -> Option<&Batch> {
+        let mut seen_shapes = BTreeSet::new();
+        let mut seen_names = BTreeSet::new();
+        let shapes = self.mask.rows.iter().filter(|shape| seen_shapes.insert(**shape));
+        let names = shapes.flat_map(|shape| &self.mask.shapes[*shape as usize]).filter(|name| seen_names.insert(*name));
+
+        let is_table = names.eq(self.batch.names()) && !self.batch.has_opaque_values();
         is_table.then_some(&self.batch)
     }
 }

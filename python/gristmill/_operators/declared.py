@@ -135,7 +135,8 @@ class Conform(Operator):
         certain = {name: column for name, column in self.columns.items() if not column.is_padded}
         types = schemas.described(self.declared)
         template = schemas.described(certain)
-        return {"expect": {"names": list(self.columns), "types": types, "template": template}}
+        columns = {"names": list(self.columns), "is_ordered": self.is_ordered}
+        return {"expect": {**columns, "types": types, "template": template}}
 
     def skip(self, rows: int) -> None:
         self.has_written = rows > 0
