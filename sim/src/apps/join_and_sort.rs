@@ -1,4 +1,4 @@
-//! Test app that runs the engine's join and sort in the simulator, where no Python runs.
+//! Test app that runs the engine's join, repartition and sort in the simulator, where no Python runs.
 //!
 //! It left-joins two text inputs on the first word of each line, and prints the pairs as `LEFT|RIGHT`, sorted. If the
 //! right input is small, each mapper loads it into a table and looks up the left lines as it reads them. Otherwise both
@@ -28,8 +28,9 @@ use crate::harness::{Expected, Files, Order, Test};
 /// The input for the join's right side. The left side is [`CHANGING`].
 pub(super) const RIGHT: &str = "right";
 const JOIN_STEP: usize = 0;
-const SORT_STEP: usize = 1;
-/// Parts of the shuffled join and of the sort. The engine would choose one for such small inputs.
+const PARTS_STEP: usize = 1;
+const SORT_STEP: usize = 2;
+/// Parts of the shuffled join and of the later steps. The engine would choose one for such small inputs.
 const PARTS: u32 = 3;
 
 /// Left-join two text inputs on the first word of each line, and sort the result
@@ -48,7 +49,8 @@ fn graph() -> Graph {
         "inputs": [{"name": CHANGING}, {"name": RIGHT}],
         "steps": [
             {"name": "join", "sources": sides, "reduces": true, "join": "left"},
-            {"name": "sort", "sources": [{"name": "join", "maps": false}], "reduces": true},
+            {"name": "parts", "sources": [{"name": "join", "maps": false}], "reduces": false},
+            {"name": "sort", "sources": [{"name": "parts", "maps": false}], "reduces": true},
             {"name": "print", "sources": [{"name": "sort", "maps": true}], "reduces": false},
         ],
     });
@@ -264,6 +266,7 @@ fn job_of(pass: &Pass) -> Box<dyn Job> {
         (JOIN_STEP, Work::Map) => job_with(pass, store),
         (JOIN_STEP, Work::Probe) => probing_job(pass),
         (JOIN_STEP, Work::Reduce) => job_with(pass, shuffle_or_merge),
+        (PARTS_STEP, Work::Reduce) => Box::new(order::even::job(pass, PARTS)),
         (SORT_STEP, Work::Reduce) => sorting_job(),
         _ => job_with(pass, print),
     }
