@@ -87,6 +87,45 @@ def test_nothing_outlives_a_killed_caller(forks: bool, monkeypatch: pytest.Monke
             os.kill(forked, signal.SIGKILL)
 
 
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
+def test_a_caller_that_ends_during_concurrent_calls_leaves_no_file(number: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    os.mkdir("tmp")
+    monkeypatch.setenv("TMPDIR", os.path.abspath("tmp"))
+    prepared = "import os, signal, time\nsignal.signal(signal.SIGINT, signal.default_int_handler)"
+    with script(f"{prepared}\n{SLOW.replace('600))', '600), concurrency=8)')}") as caller:
+        started()
+        caller.send_signal(number)
+        wait_until(lambda: os.listdir("tmp") == [])
+
+
+def test_the_error_of_a_killed_program_names_the_signal() -> None:
+    session = "__import__('gristmill._client.session')._client.session.shared().process.pid"
+    with script(f"import os, time\nprint({session}, flush=True)\ntry: {SLOW}\nexcept gm.JobError as error: print(error)") as caller:
+        program = int(caller.stdout.readline())
+        started()
+        os.kill(program, signal.SIGKILL)
+        assert caller.stdout.readline().endswith(" was killed (signal 9), perhaps by the kernel for want of memory\n")
+
+
+def test_what_a_function_has_loaded_is_freed_by_later_actions() -> None:
+    job = """
+import functools, os, time, weakref
+
+@functools.cache
+def model():
+    loaded = set()
+    weakref.finalize(loaded, os.makedirs, "freed", exist_ok=True).atexit = False
+    return loaded
+
+gm.local(threads=1)
+for _ in range(5):
+    gm.from_list([1]).map(lambda _: len(model())).collect()
+print(os.path.exists("freed"))
+"""
+    with script(job) as caller:
+        assert caller.communicate()[0] == "True\n"
+
+
 def test_a_killed_caller_leaves_nothing_on_a_cluster(store: Path) -> None:
     def states() -> list[str]:
         return [job["state"] for job in json.loads(succeeds("jobs", "--context=test", "-o", "json"))]

@@ -12,6 +12,7 @@ import json
 import os
 import select
 import shutil
+import signal
 import socket
 import subprocess
 import sys
@@ -31,6 +32,8 @@ from gristmill._script.modules import loaded_user_modules
 Report = Mapping[str, Any]
 Serve = Callable[[socket.socket], None]
 READ_BYTES = 1 << 16
+# The status of the program if it does not know its arguments.
+USAGE_ERROR = 2
 
 
 class Lock:
@@ -96,6 +99,19 @@ def program() -> str:
             "install the wheel, or set GRISTMILL_PROGRAM to its path"
         )
     return found
+
+
+def reason_for_end(status: int) -> str:
+    """Explains why the program has ended unasked. A negative status is the number of a signal."""
+    if status == -signal.SIGKILL:
+        return (
+            f"{program()} was killed (signal {-status}), perhaps by the kernel for want of memory"
+        )
+    if status < 0:
+        return f"{program()} was ended by signal {-status} ({signal.strsignal(-status)})"
+    if status == USAGE_ERROR:
+        return f"{program()} refused to start; it must come from the same release as this package"
+    return f"{program()} exited with status {status}"
 
 
 def discard(path: str) -> None:
@@ -237,10 +253,7 @@ class Session:
             more = self.answers.read(READ_BYTES)
             if not more:
                 self.may_be_running = False
-                raise JobError(
-                    f"{program()} exited with status {self.process.wait()}; it must come from the "
-                    "same release as this package"
-                )
+                raise JobError(reason_for_end(self.process.wait()))
             self.unread += more
 
         line, self.unread = self.unread.split(b"\n", 1)

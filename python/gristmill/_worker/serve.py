@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import importlib
 import json
 from typing import Callable
 
-from gristmill._script import context, process
+from gristmill._script import context, garbage, process
 from gristmill._script.failures import Failure
 from gristmill._task import profile
 from gristmill._task.frames import Down, Up
@@ -27,6 +28,7 @@ class Server:
         self.raises = raises
         # The running task. It stays set after an error, so that `describe` can use it.
         self.input: Input | None = None
+        self.program: Program | None = None
 
     def serve(self, program_of: Callable[[str | None], Program]) -> None:
         """Serves tasks until a function raises an error, or the stream ends with `Closed`.
@@ -34,6 +36,7 @@ class Server:
         `program_of` is called with the path of each task's plan, or with None if the task names no
         plan.
         """
+        program_of = functools.partial(self.switch_program, program_of)
         overrides: dict[str, str] = {}
         while True:
             kind, payload = self.streams.read()
@@ -57,6 +60,20 @@ class Server:
                 actor.serve(self.streams, program_of, role)
             else:
                 raise ValueError(f"a frame of the kind {kind.name} arrived before its task")
+
+    def switch_program(
+        self, program_of: Callable[[str | None], Program], path: str | None
+    ) -> Program:
+        """Loads a program, and frees the previous one with what it holds, such as a model.
+
+        Functions and their globals refer to each other, so only the collector frees them.
+        """
+        program = program_of(path)
+        is_replaced = self.program is not None and self.program is not program
+        self.program = program
+        if is_replaced:
+            garbage.collect_if_due()
+        return program
 
     def run(self, program: Program, description: Description, payload: bytes) -> None:
         """Runs a task. `payload` is that of its `TASK` frame."""

@@ -24,17 +24,15 @@ use super::piece::{Owner, Piece};
 use super::replies::Reply;
 use crate::python::frame::{self, Answer, Down, Up};
 use crate::python::install::installation::THREADS;
-use crate::python::interpreter::file::File;
+use crate::python::interpreter::file::{ABORT_TIMEOUT, File};
 use crate::python::interpreter::pool::Interpreter;
 use crate::python::interpreter::reports::{Reported, ReportedFailure, failed};
 use crate::python::plan::Limits;
 
 /// Maximum time that a task waits for a result before checking whether it was stopped.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Timeouts for closing an actor's function. `ABORT_TIMEOUT` applies if the actor is still running pieces of a failed
-/// job.
+/// Timeout for closing an actor's function, unless [`ABORT_TIMEOUT`] applies.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(60);
-const ABORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Idle timeout of an actor on a worker. It is needed because a worker does not know when a pass is over.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// On a worker, an actor with `keep` is released for other jobs after this idle time.

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use gristmill_engine::error::Error;
 use gristmill_engine::job::Context;
@@ -27,6 +27,9 @@ use crate::python::install::warm::Cache;
 use crate::python::saved::library::Library;
 use crate::trial::{Kind, Trial};
 
+/// Time that an actor gets to close its function, if it is still running pieces of a failed job.
+pub(crate) const ABORT_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// The interpreters of `--resident`.
 static RESIDENT: Mutex<Option<Arc<Interpreters>>> = Mutex::new(None);
 
@@ -41,7 +44,13 @@ static WARM: Cache<Interpreters> = Cache::new(Duration::from_secs(10 * 60), |set
 
 /// Ends the resident interpreters, which stay alive between the jobs of a Python program, and removes their files.
 pub fn end_resident() {
-    lock(&RESIDENT).take();
+    let Some(resident) = lock(&RESIDENT).take() else { return };
+
+    // The actors of a stopped job end in the background. If the process exited before them, the files would stay.
+    let start = Instant::now();
+    while Arc::strong_count(&resident) > 1 && start.elapsed() < 2 * ABORT_TIMEOUT {
+        std::thread::sleep(Duration::from_millis(5));
+    }
 }
 
 pub(crate) struct File {
