@@ -117,6 +117,40 @@ def test_uneven_rows_give_what_they_give_beside_a_function(name: str) -> None:
     assert len(lines) > 10 and lines == gm.read_text("interpreter").collect()
 
 
+@pytest.mark.one_version
+def test_a_cast_of_uneven_rows_writes_the_table_that_it_writes_beside_a_function() -> None:
+    rows = [{"n": 1}, {"note": "a", "n": 2}, {"n": 3, "items": [1], "note": None}]
+    Path("in.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
+
+    result = gm.read_json("in.jsonl").cast({"n": pa.float32()})
+    result.write_parquet("engine")
+    result.filter(lambda row: True).write_parquet("interpreter")
+    wanted = {"n": pa.array([1, 2, 3], pa.float32()), "note": [None, "a", None], "items": [None, None, [1]]}
+    assert pq.read_table("engine") == pq.read_table("interpreter") == pa.table(wanted)
+
+
+@pytest.mark.one_version
+def test_the_caller_gets_the_rows_of_batches_and_other_records_in_their_order(place: str) -> None:
+    table = pa.Table.from_pylist(ROWS)
+    data = gm.from_list(table).with_column("pair", lambda row: (row["n"], b"x"))
+    mixed = data.union(gm.from_list([b"bytes", 0, None])).union(gm.from_list(table).select("text"))
+
+    wanted = [{**row, "pair": (row["n"], b"x")} for row in ROWS] + [b"bytes", 0, None] + [{"text": row["text"]} for row in ROWS]
+    assert mixed.collect() == list(mixed) == wanted
+    assert list(mixed.iter_batches(400, format="list")) == [wanted[:400], wanted[400:]]
+
+
+@pytest.mark.one_version
+def test_a_cell_that_python_cannot_hold_fails_the_job_of_the_caller() -> None:
+    pq.write_table(pa.table({"at": pa.array([2**62], pa.timestamp("us"))}), "far.parquet")
+    with pytest.raises(gm.DataError, match="far.parquet.*outside of the years 1 to 9999"):
+        gm.read_parquet("far.parquet").collect()
+
+    pq.write_table(pa.table({"at": pa.array([1], pa.timestamp("us", "Mars/Olympus"))}), "zone.parquet")
+    with pytest.raises(gm.TaskError, match="has the time zone 'Mars/Olympus'"):
+        gm.read_parquet("zone.parquet").collect()
+
+
 WITHOUT_FUNCTIONS = """
 import glob, os, sys
 import gristmill as gm
@@ -131,6 +165,7 @@ numbered.write_parquet("sorted")
 data.join(data.select("n").sample(0.5, seed=1), on="n", how="semi").distinct("text").select("n").write_csv("joined")
 data.group_by("text").agg(total=("n", "sum"), kinds=("n", "count_distinct")).write_json("totals")
 gm.read_parquet("large.parquet").with_row_index("number").cast({"n": float}).write_parquet("one row group")
+assert len(data.collect()) == 200
 has_pyarrow = "pyarrow" in sys.modules
 
 uneven = gm.read_json("in.jsonl")
@@ -139,6 +174,8 @@ uneven.select("n", "key").join(uneven.rename({"n": "m"}), on="key").write_json("
 gm.read_csv("joined").rename({"n": "m"}).write_csv("renamed", parts=2)
 data.explode("items").unnest("point").write_parquet("flat")
 uneven.unnest("point").write_json("uneven flat")
+uneven.drop("items", "point").select("n", "key").cast({"n": float}).write_parquet("uneven floats")
+assert len(list(uneven)) == 60
 print(has_pyarrow, [child for program in children(os.getpid()) for child in children(program)])
 """
 

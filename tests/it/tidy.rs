@@ -84,10 +84,10 @@ fn the_python_package_has_imports_that_point_one_way() {
 /// The modules of `runners/src/python`, and the submodules of each. A module may use only those listed before it.
 const PYTHON_MODULES: [(&str, &str); 10] = [
     ("", "frame codec plan steps output input saved install interpreter calls task runner"),
-    ("codec", "marshal tags objects key iso exported number cells inference parser pickle values pairs"),
+    ("codec", "marshal tags objects key iso exported number cells inference parser pickle columns values pairs"),
     ("plan", "join sort route native"),
     ("output", "rows views fold file_ends packer census pruner outlet"),
-    ("input", "columns rows views router text probe csv json dataset groups join description feeder"),
+    ("input", "rows views router text probe csv json dataset groups join description feeder"),
     ("install", "warm wheels withheld environment bytecode installation pack compiled"),
     ("interpreter", "package attached opened reports flags pool kept file"),
     ("saved", "log shelf pack tidy import search ledger library loans tests"),

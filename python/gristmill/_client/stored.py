@@ -11,14 +11,15 @@ import shutil
 import tempfile
 import weakref
 import zlib
-from itertools import chain, islice
+from itertools import chain, compress, count, islice
 from typing import IO, TYPE_CHECKING, Any, Iterable, Iterator, Sequence
 
 from gristmill._client.cluster import Cluster
-from gristmill._client.errors import InputNotFoundError
+from gristmill._client.errors import InputNotFoundError, TaskError
 from gristmill._client.session import LOCK, Report, shared
 from gristmill._client.value_types import Sample
 from gristmill._codec import arrow, classes, tags
+from gristmill._codec.columns import lists_of_rows
 from gristmill._codec.values import marshalled, unpickled
 from gristmill._script.failures import UserError
 from gristmill._task.intake import Intake
@@ -150,8 +151,26 @@ class Stored:
                 yield from map(decoded, blocks_in(file))
 
     def values(self) -> Iterator[Any]:
+        for values in self.lists():
+            yield from values
+
+    def lists(self) -> Iterator[list[Any]]:
+        """Yields the values, several at a time. The key of a batch is its number of rows."""
         for items in self.blocks():
-            yield from unpickled(items[1::2])
+            values = items[1::2]
+            start = 0
+            for position in compress(count(), items[::2]):
+                yield unpickled(values[start:position])
+                yield from rows_of_batch(values[position])
+                start = position + 1
+            yield unpickled(values[start:])
+
+
+def rows_of_batch(columns: bytes) -> Iterator[list[dict[str, Any]]]:
+    try:
+        yield from lists_of_rows(memoryview(columns))
+    except UserError as error:
+        raise TaskError(str(error)) from None
 
 
 def blocks_in(file: IO[bytes]) -> Iterator[bytes]:

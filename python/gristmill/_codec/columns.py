@@ -1,4 +1,4 @@
-"""Builds the rows of a Parquet file from a columnar frame, which `input/columns.rs` writes."""
+"""Builds rows from a columnar frame, which `codec/columns.rs` writes."""
 
 from __future__ import annotations
 

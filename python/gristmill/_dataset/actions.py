@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 import operator
 from functools import partial
-from itertools import islice
+from itertools import chain, islice
 from typing import TYPE_CHECKING, Any, Callable, Iterator, Sequence, TypeVar, overload
 
 from gristmill._client.arrow_results import Results
@@ -24,6 +24,7 @@ from gristmill._plan.graph import UNKEYED
 from gristmill._plan.nodes import Aggregate, ByKey, Node, Transform
 from gristmill._plan.orders import Ranked
 from gristmill._plan.schema import as_arrow_schema
+from gristmill._script.garbage import paused_collector
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -49,7 +50,7 @@ class Actions(Base[T]):
     @without_our_frames
     def __iter__(self) -> Iterator[T]:
         """Computes all records first, then reads them from disk one at a time."""
-        return self._results()
+        return self._for_caller().values()
 
     @without_our_frames
     def collect(self) -> list[T]:
@@ -60,7 +61,9 @@ class Actions(Base[T]):
             >>> gm.from_list(range(3)).collect()
             [0, 1, 2]
         """
-        return list(self._results())
+        lists = self._for_caller().lists()
+        with paused_collector():
+            return list(chain.from_iterable(lists))
 
     @without_our_frames
     def take(self, n: int) -> list[T]:

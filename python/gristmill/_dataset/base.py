@@ -10,6 +10,7 @@ from gristmill._client.stored import Stored
 from gristmill._operators.base import Operator
 from gristmill._plan.actions import Action
 from gristmill._plan.captures import FunctionCapture
+from gristmill._plan.graph import FOR_CALLER, UNKEYED
 from gristmill._plan.nodes import AsTables, Node, Require, nodes_of
 
 T = TypeVar("T", covariant=True)
@@ -47,6 +48,13 @@ class Base(Generic[T]):
         stored = action.run(node or self._node, sink, output, take)
         self._report(action)
         return stored
+
+    def _for_caller(self) -> Stored:
+        """Computes the records, to be read as Python's values."""
+        action = self._action()
+        # The last operator is part of what identifies a saved task.
+        sink = UNKEYED if action.place._checkpoint else FOR_CALLER
+        return self._run(action, sink)
 
     def _report(self, action: Action) -> None:
         self.counters = action.counters()

@@ -90,9 +90,10 @@ class Iteration(Base[T]):
 
         if stream:
             batches: Iterator[Any] = self._streamed(node, sink, read, self._action())
+        elif format == "list":
+            batches = read(self._for_caller())
         else:
-            stored = self._run(self._action(), sink, node=node)
-            batches = read(stored)
+            batches = read(self._run(self._action(), sink, node=node))
         return items_without_our_frames(batches)
 
     @without_our_frames

@@ -21,8 +21,8 @@ from gristmill._task.frames import Up
 from gristmill._task.views import View
 from gristmill._task.writer import Record, Records, Table
 
-# The ends whose records only later tasks read.
-READ_BY_TASKS = ("batches", "rows", "side", "keys", "order", "groups", "shuffle")
+# The ends whose records only later tasks read, or the caller as Python's values.
+WITH_OBJECTS = ("batches", "rows", "side", "keys", "order", "groups", "shuffle", "values")
 
 
 class End(Each):
@@ -55,7 +55,7 @@ class End(Each):
             self.route = {"allows_absent_keys": True}
 
         kind = end if isinstance(end, str) else next(iter(end))
-        self.stores_objects = keeps_rows and kind in READ_BY_TASKS
+        self.stores_objects = keeps_rows and kind in WITH_OBJECTS
 
     def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
         if self.has_needed_columns(batch.schema.names):
@@ -151,6 +151,16 @@ class Store(End):
     def apply(self, records: Records) -> Iterator[Record]:
         for record in records:
             yield None, record
+
+
+class ForCaller(Store):
+    """Ends the chain of an action that returns records. The caller builds the rows of a batch."""
+
+    # Arrays that a function over batches returns must stay arrays.
+    keeps_tables = False
+
+    def __init__(self) -> None:
+        super().__init__("values")
 
 
 class ByColumns(End):

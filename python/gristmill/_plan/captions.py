@@ -10,7 +10,7 @@ from typing import Sequence, TypedDict
 from gristmill._client.progress import is_notebook
 from gristmill._operators.base import Operator
 from gristmill._plan.explain import described_steps
-from gristmill._plan.graph import UNKEYED, Flow
+from gristmill._plan.graph import FOR_CALLER, UNKEYED, Flow
 from gristmill._plan.planner import Planner
 from gristmill._script.masking import truncated
 
@@ -40,7 +40,7 @@ def caption_of(
     steps = ["\n".join(chains) for chains in described_steps(planner, last)[:MAX_STEPS]]
 
     max_records = None
-    if action in RETURN_RECORDS and sink[-1] is UNKEYED:
+    if action in RETURN_RECORDS and sink[-1] in (UNKEYED, FOR_CALLER):
         max_records = sys.maxsize if take is None else min(take, sys.maxsize)
 
     return Caption(

@@ -20,6 +20,8 @@ VALUES = each.Values()
 PAIRED = each.Paired()
 # Like UNKEYED, but batches stay batches.
 STORED = ends.Store("batches")
+# Like UNKEYED, for records that only `Stored.values` reads.
+FOR_CALLER = ends.ForCaller()
 
 
 @dataclass(eq=False)

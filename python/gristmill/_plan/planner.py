@@ -22,6 +22,7 @@ from gristmill._operators.views import with_narrow_map, with_views
 from gristmill._plan import physical
 from gristmill._plan.captures import FunctionCapture
 from gristmill._plan.graph import (
+    FOR_CALLER,
     PAIRED,
     STORED,
     UNKEYED,
@@ -182,7 +183,7 @@ class Planner:
             )
 
     def add_sink(self, sources: list[Source], sink: tuple[Operator, ...]) -> None:
-        if len(sources) > 1 and sink[-1] in (UNKEYED, STORED):
+        if len(sources) > 1 and sink[-1] in (UNKEYED, STORED, FOR_CALLER):
             self.concatenated(with_operators(sources, sink))
             return
 

@@ -73,6 +73,7 @@ OPERATORS = (
     each.AsFolders,
     each.Sample,
     ends.Store,
+    ends.ForCaller,
     ends.ByColumns,
     ends.AsRows,
     groups.Reduce,

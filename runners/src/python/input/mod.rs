@@ -2,12 +2,11 @@
 //!
 //! The `feeder` chooses the reader: `csv` and `json` parse rows, `dataset` reads the stored results of an earlier step,
 //! `probe` joins a dataset without sorting, `groups` feeds a reducer, and `join` joins rows by column names. The
-//! `router` sends `rows` to the interpreter, and may send batches as `columns`. It bypasses the interpreter if the task
+//! `router` sends `rows` to the interpreter, and may send batches as columns. It bypasses the interpreter if the task
 //! has no function. With `views`, a batch stays in this program, and the interpreter gets only the columns that it
 //! reads. The first frame of a task holds its
 //! `description`. `partition` has the cells that the folders of a file add to its rows.
 
-mod columns;
 mod csv;
 mod dataset;
 pub(crate) mod description;

@@ -215,8 +215,13 @@ impl Router {
             if !self.outlet.accepts(result) {
                 return Err(Stop::Declined);
             }
-            has_written = true;
-            self.outlet.batch(result, out).map_err(Stop::Failed)
+            match self.outlet.batch(result, out) {
+                Ok(()) => has_written = true,
+                // Python cannot hold a cell. The reader meets the same error, and knows its place.
+                Err(_) if self.outlet.is_for_caller() && !has_written => return Err(Stop::Declined),
+                Err(reason) => return Err(Stop::Failed(reason)),
+            }
+            Ok(())
         };
 
         let written = match &mut self.operators {

@@ -3,7 +3,7 @@
 use gristmill_engine::error::{Advice, Message};
 use gristmill_engine::row::Batch;
 
-use super::columns;
+use crate::python::codec::columns;
 use crate::python::codec::pickle::Pickler;
 use crate::python::frame::{Down, HEAD};
 

@@ -19,7 +19,7 @@ use super::rows::{INVALID, batch_of_frame, rows_of_frame};
 use super::views::View;
 use crate::python::codec::inference::Inference;
 use crate::python::codec::marshal::{Reader, begin, mark};
-use crate::python::codec::{key, pairs, tags};
+use crate::python::codec::{columns, key, pairs, tags};
 use crate::python::plan::{Descends, Doubts, End, Needed, SortKeys};
 
 /// Overhead in bytes of each row of a batch in a join's lookup table, in addition to its cells.
@@ -142,6 +142,11 @@ impl Outlet {
         matches!(self.end, End::Rows | End::Shuffle(_)) || self.end.keys().is_some()
     }
 
+    /// Whether the caller turns its batches into Python's values.
+    pub(crate) fn is_for_caller(&self) -> bool {
+        self.end == End::Values
+    }
+
     /// Whether the output merges rows with different columns into one schema.
     pub(crate) fn merges(&self) -> bool {
         matches!(self.end, End::Stream | End::Count)
@@ -158,7 +163,7 @@ impl Outlet {
         if self.is_gathered() {
             return batch.can_be_gathered();
         }
-        matches!(self.end, End::Batches | End::Count) || !batch.has_objects()
+        matches!(self.end, End::Batches | End::Values | End::Count) || !batch.has_objects()
     }
 
     /// Whether [`Outlet::masked`] can write these rows.
@@ -201,6 +206,13 @@ impl Outlet {
                 Ok(())
             }
             (_, End::Stream) => write_arrow_frame(batch, out),
+            (_, End::Values) if batch.is_empty() => Ok(()),
+            (_, End::Values) => {
+                self.record.clear();
+                columns::write_pair(batch, &mut self.record)?;
+                records::write(&self.record, out);
+                Ok(())
+            }
             (_, End::Side(_)) => {
                 let batch = &self.prune(batch)?;
                 self.number += (ROW_BYTES * batch.len() + batch.decoded_size()) as u64;
@@ -228,7 +240,7 @@ impl Outlet {
             (Some(encoder), _) => return encoder.batch(batch, out),
             (_, End::Stream) => return write_arrow_frame(batch, out),
             (_, End::Columns(_)) => return self.batch(batch, out),
-            (_, End::Pairs | End::Count | End::Totals(_)) => {}
+            (_, End::Pairs | End::Values | End::Count | End::Totals(_)) => {}
             _ => out.extend_from_slice(&self.metadata),
         }
         Ok(())

@@ -20,6 +20,7 @@ use gristmill_engine::steps::{Graph, Pass, Work, Writes};
 use gristmill_engine::totals::Results;
 use serde::Deserialize;
 
+use super::codec::columns;
 pub(crate) use join::ByName;
 use native::Native;
 pub(crate) use route::{Doubts, End, Needed, Read, Route, Takes};
@@ -307,6 +308,8 @@ impl Plan {
         job.writes_frames = end == Some(&End::Stream);
         if end.is_some_and(End::may_have_blocks) {
             job.rows_of_record = Some(Block::rows_of_record);
+        } else if end == Some(&End::Values) {
+            job.rows_of_record = Some(columns::rows_of_pair);
         }
 
         if let Some(read) = self.read(pass) {

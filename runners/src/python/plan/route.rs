@@ -126,6 +126,8 @@ pub(crate) enum End {
     Table { columns: Vec<String>, compress: Option<String> },
     /// Frames of batches and of pairs, which the caller maps into memory.
     Stream,
+    /// Pairs that the caller turns into Python's values. A batch is [one pair](crate::python::codec::columns::write_pair).
+    Values,
     /// Only the number of records.
     Count,
     /// Only the [`Census`](crate::python::output::census::Census) of all rows, or of this many first rows of the task.

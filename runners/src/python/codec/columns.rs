@@ -1,4 +1,4 @@
-//! The frame that holds a batch column by column. An interpreter builds dictionaries from it faster than from pickled rows.
+//! The frame that holds a batch column by column. Python builds dictionaries from it faster than from pickled rows.
 //!
 //! The frame is a pickled list with an entry for each column: its name, its form (the encoding of its cells), its
 //! cells, and the indexes of its null rows. `_codec/columns.py` lists the forms.
@@ -6,11 +6,33 @@
 use gristmill_engine::error::{Advice, Message};
 use gristmill_engine::row::{Batch, Value, calendar};
 
-use crate::python::codec::objects;
-use crate::python::codec::pickle::Pickler;
+use super::marshal::{Reader, begin, mark};
+use super::objects;
+use super::pickle::Pickler;
+
+/// Appends a batch as one pair of an action's result: its number of rows, and its columns.
+pub(crate) fn write_pair(batch: &Batch, out: &mut Vec<u8>) -> Result<(), Message> {
+    let mut columns = Vec::new();
+    write(batch, &mut columns)?;
+    if i32::try_from(columns.len()).is_err() {
+        return Err("a batch of its result has more than 2 GiB".into());
+    }
+
+    begin(mark::INT, batch.len(), out);
+    begin(mark::BYTES, columns.len(), out);
+    out.extend_from_slice(&columns);
+    Ok(())
+}
+
+/// The number of rows in a pair of an action's result, given its first bytes.
+pub(crate) fn rows_of_pair(head: &[u8]) -> u64 {
+    let mut reader = Reader(head);
+    let has_columns = reader.byte() == Some(mark::INT);
+    reader.len().filter(|_| has_columns).unwrap_or(1) as u64
+}
 
 /// Appends the columns of a batch.
-pub(super) fn write(batch: &Batch, out: &mut Vec<u8>) -> Result<(), Message> {
+pub(crate) fn write(batch: &Batch, out: &mut Vec<u8>) -> Result<(), Message> {
     out.extend_from_slice(&(batch.len() as u32).to_le_bytes());
     let mut pickler = Pickler::new(out);
     let mut bytes = Vec::new();
