@@ -21,7 +21,7 @@ PLANNER = """
 import json, os, sys, traceback, types
 import gristmill as gm
 from gristmill._checkpoint import source_files
-from gristmill._plan import actions, shipping
+from gristmill._plan import saving as savings, shipping
 
 def plan(path):
     os.chdir(os.path.dirname(path))
@@ -42,7 +42,7 @@ def saving_of(planner, *arguments):
     print(json.dumps([saving.call_identities[name][n][0], imported_key, saving.tasks["fingerprints"][name]]), flush=True)
     os._exit(0)
 
-usual, actions.saving_of = actions.saving_of, saving_of
+usual, savings.saving_of = savings.saving_of, saving_of
 # A function with reflection would have all files of the repository parsed.
 sys.path[1:] = [folder for folder in sys.path[1:] if "/lib/python" in folder]
 source_files.installed = lambda shipped: "the same packages"

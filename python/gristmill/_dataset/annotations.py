@@ -12,7 +12,6 @@ import os
 import sys
 import types
 import typing
-import uuid
 from collections import Counter, abc
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
@@ -138,8 +137,11 @@ def type_of_scalar(cls: type, extras: Sequence[Any]) -> pa.DataType | None:
         if scale is None:
             return pyarrow.decimal128(arrow.DECIMAL_DIGITS, DECIMAL_SCALE)
         return pyarrow.decimal128(constraint(extras, "max_digits") or arrow.DECIMAL_DIGITS, scale)
+
+    from uuid import UUID
+
     # pyarrow has had a type for UUIDs since version 18.
-    if issubclass(cls, uuid.UUID) and hasattr(pyarrow, "uuid"):
+    if issubclass(cls, UUID) and hasattr(pyarrow, "uuid"):
         return pyarrow.uuid()
 
     for base, name in {**TYPE_NAMES, **OTHER_TYPE_NAMES}.items():
@@ -304,7 +306,9 @@ def hints_in_caller(owner: Any, label: str) -> dict[str, Any]:
     while frame.f_back and str(frame.f_globals.get("__name__")).startswith("gristmill."):
         frame = frame.f_back
 
-    names = {**vars(typing), "UUID": uuid.UUID, **frame.f_globals, **frame.f_locals}
+    from uuid import UUID
+
+    names = {**vars(typing), "UUID": UUID, **frame.f_globals, **frame.f_locals}
     try:
         return hints_of(owner, names)
     except (NameError, SyntaxError) as error:

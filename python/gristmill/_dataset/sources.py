@@ -6,7 +6,7 @@ import itertools
 import os
 from typing import TYPE_CHECKING, Any, BinaryIO, Iterable, Mapping, Sequence, TypeVar, overload
 
-from gristmill._client import argument_types, attached, checkpoints, places, stored
+from gristmill._client import argument_types, checkpoints, places, stored
 from gristmill._client.paths import Path, Paths, listed, located
 from gristmill._client.session import LOCK, shared
 from gristmill._client.user_tracebacks import without_our_frames
@@ -460,6 +460,8 @@ def run(
     has_checkpoint = bool(place._checkpoint or flags.get("checkpoint"))
     serve = None
     if place._is_attached:
+        from gristmill._client import attached
+
         serve = attached.of_file(path, param_texts, variables, has_checkpoint)
 
     with LOCK, stored.collecting_classes() as collected_classes:

@@ -14,12 +14,12 @@ import shutil
 import sys
 from collections import Counter
 from dataclasses import dataclass, field, replace
-from typing import Any, Iterable
+from typing import TYPE_CHECKING, Any, Iterable
 
 from gristmill._calls.function import Function
 from gristmill._calls.verdicts import drop_verdicts
 from gristmill._checkpoint import named_files
-from gristmill._client import attached, call_counts, checkpoints, tables
+from gristmill._client import call_counts, checkpoints, tables
 from gristmill._client.cluster import Cluster
 from gristmill._client.doubts import doubts_keys
 from gristmill._client.errors import DataError, JobError, TaskError
@@ -54,12 +54,14 @@ from gristmill._plan.nodes import (
 )
 from gristmill._plan.planner import Planner
 from gristmill._plan.probing import Prober
-from gristmill._plan.saving import Saving, saving_of
 from gristmill._plan.schema import Depth, Resolver
 from gristmill._script import logs, settings, user_warnings
 from gristmill._script.failures import FilesShareTask, KeepsState, Unstorable
 from gristmill._task.intake import take_intake
 from gristmill._worker import plan
+
+if TYPE_CHECKING:
+    from gristmill._plan.saving import Saving
 
 # Maximum records that `on_error` may skip per job, unless the place sets `skip_bad_records`.
 MAX_SKIPPED = 1000
@@ -480,6 +482,8 @@ class Action:
 
         saving = None
         if place._checkpoint:
+            from gristmill._plan.saving import saving_of
+
             draws = bool(references.generators) and place._seed is None
             saving = saving_of(
                 planner, place._checkpoint, seeds, draws, place._is_attached, place._variables
@@ -577,6 +581,8 @@ class Action:
             else:
                 cleanups.callback(discard, path)
             if place._is_attached:
+                from gristmill._client import attached
+
                 open(path, "wb").close()
                 own_plan = plan.Plan(**fields, local_actors={})
                 if saving:
