@@ -13,7 +13,7 @@ import gristmill as gm
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from conftest import chance_for, script
+from conftest import chance_for, script, succeeds
 
 ROWS = [{"n": n, "text": str(n % 7), "items": list(range(n % 4)), "point": {"x": n, "y": None}} for n in range(200)]
 OPERATIONS: dict[str, Callable[[Any], Any]] = {
@@ -138,6 +138,20 @@ def test_the_caller_gets_the_rows_of_batches_and_other_records_in_their_order(pl
     wanted = [{**row, "pair": (row["n"], b"x")} for row in ROWS] + [b"bytes", 0, None] + [{"text": row["text"]} for row in ROWS]
     assert mixed.collect() == list(mixed) == wanted
     assert list(mixed.iter_batches(400, format="list")) == [wanted[:400], wanted[400:]]
+
+
+@pytest.mark.one_version
+@pytest.mark.parametrize("place", ["cluster"], indirect=True)
+def test_a_cluster_counts_the_rows_that_the_caller_gets(place: str) -> None:
+    def records_of_last_job() -> str:
+        header, last_job, *_ = succeeds("jobs", "--context=test", "--output=wide").splitlines()
+        return last_job[header.index("RECORDS") :].split()[0]
+
+    data = gm.from_list(pa.Table.from_pylist(ROWS))
+    data.collect()
+    assert records_of_last_job() == "200"
+    data.union(data.select("n")).collect()
+    assert records_of_last_job() == "400"
 
 
 @pytest.mark.one_version

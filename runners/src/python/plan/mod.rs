@@ -215,11 +215,20 @@ impl Plan {
         let step = self.graph.steps.get(pass.step)?;
         match self.natives.get(&pass.step) {
             Some(Native::Parts(parts)) if step.concatenates() => Some(Box::new(order::even::job(pass, *parts))),
-            _ if step.concatenates() => Some(Box::new(RunnerJob::concatenating(pass, None))),
+            _ if step.concatenates() => Some(Box::new(self.union_job(pass))),
             Some(Native::Sort(sort)) if self.sort(pass).is_none() => Some(Box::new(sort.job())),
             Some(Native::Totals(merging)) => Some(Box::new(AppJob(merging.app()))),
             _ => None,
         }
+    }
+
+    fn union_job(&self, pass: &Pass) -> RunnerJob {
+        let mut job = RunnerJob::concatenating(pass, None);
+        let is_last = pass.step + 1 == self.graph.steps.len();
+        if is_last && self.routes.values().any(|route| route.end == End::Values) {
+            job.rows_of_record = Some(columns::rows_of_pair);
+        }
+        job
     }
 
     /// The sort that a pass performs, if its reducers pass their rows on to operators instead of storing them.
