@@ -1,4 +1,4 @@
-//! Applies an operator to rows that differ in their fields. Their batch takes the way of any other, and their mask follows.
+//! Applies an operator to rows that differ in their fields. The batch is processed as usual, and the mask is updated.
 
 use std::collections::BTreeSet;
 

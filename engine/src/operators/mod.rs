@@ -132,9 +132,9 @@ impl Chain {
     /// Like [`Chain::apply`], for rows that differ in their fields. It calls `take` at most once.
     ///
     /// # Errors
-    /// See there.
+    /// Returns the errors of `take`, or [`Stop::Declined`] if an operator cannot handle the rows.
     pub fn apply_masked(&mut self, rows: Masked, take: impl FnOnce(&Masked) -> Result<(), Stop>) -> Result<(), Stop> {
-        // A row's values have no width, so a second cast must not see that of the first.
+        // In a row, an int8 is just an integer. A second cast would see the narrow type here, and could differ.
         if self.operators().filter(|operator| matches!(operator, Operator::Cast { .. })).count() > 1 {
             return Err(Stop::Declined);
         }
@@ -163,7 +163,7 @@ impl Chain {
         self.stages.iter().map(|stage| &stage.operator)
     }
 
-    /// The only columns of its input that can affect the result, if it begins by selecting them.
+    /// If the chain begins with a select, returns its columns. The reader can then skip all others.
     pub fn selected_columns(&self) -> Option<&[String]> {
         match self.operators().find(|operator| !matches!(operator, Operator::Fill { .. }))? {
             Operator::Select { names } => Some(names),

@@ -18,7 +18,7 @@ pub type Shape = Vec<String>;
 /// The shape of each row.
 #[derive(Clone, Debug)]
 pub struct Mask {
-    /// Rows that were dropped may have left theirs.
+    /// The shapes that `rows` refers to by index. After rows are dropped, some may be unused.
     shapes: Vec<Shape>,
     rows: Vec<u32>,
 }
@@ -45,7 +45,7 @@ impl Mask {
         Self { shapes: self.shapes.clone(), rows: rows.iter().map(|row| self.rows[*row as usize]).collect() }
     }
 
-    /// Gives each row the shape that `combine` makes of those that it has in both masks.
+    /// Combines two masks row by row: `combine` gets a row's shape in each, and returns its new shape.
     pub fn zip(&self, other: &Self, combine: impl Fn(&Shape, &Shape) -> Shape) -> Self {
         let mut shapes = Vec::new();
         let mut numbers = BTreeMap::new();
@@ -66,7 +66,7 @@ impl Mask {
 pub struct Masked {
     /// The cells.
     pub batch: Batch,
-    /// It names only columns of the batch.
+    /// The fields of each row. Each is a column of the batch.
     pub mask: Mask,
 }
 
@@ -88,7 +88,7 @@ impl Masked {
     /// The rows, each with only its own fields.
     ///
     /// # Errors
-    /// Fails if a column's type cannot be converted to a `Value`.
+    /// Fails if a column has an Arrow type that [`Value`] cannot represent.
     pub fn rows(&self) -> Result<Vec<Value<'_>>, Message> {
         let names = self.batch.names();
         let mut columns = (0..names.len()).map(|n| self.batch.cells(n)).collect::<Result<Vec<_>, _>>()?;
@@ -110,15 +110,15 @@ impl Masked {
         Ok(self.mask.rows.iter().enumerate().map(build_row).collect())
     }
 
-    /// The batch, if the mask hides nothing and no column is opaque.
+    /// Returns the batch if each row has all its columns, in their order, and each column has an Arrow type.
     pub fn as_table(&self) -> Option<&Batch> {
         let names = self.batch.names();
         let is_table = self.mask.shapes.iter().all(|shape| *shape == names) && !self.batch.has_opaque_values();
         is_table.then_some(&self.batch)
     }
 
-    /// The batch, if a table of the rows is the same: it has the fields in the order in which they first occur, with
-    /// nulls for the absent ones.
+    /// Returns the batch if it equals the table that a writer would build from the rows. That table has the fields in
+    /// the order in which they first occur, and nulls for absent ones.
     pub(crate) fn as_padded_table(&self) -> Option<&Batch> {
         let mut seen_shapes = BTreeSet::new();
         let mut seen_names = BTreeSet::new();
@@ -137,7 +137,7 @@ struct Builder<'r, 'v> {
     names: Vec<&'r str>,
     positions: BTreeMap<&'r [u8], usize>,
     columns: Vec<Vec<&'r Value<'v>>>,
-    /// The positions of the columns of each shape, and the reverse.
+    /// Each shape as a list of column positions. `numbers` finds the index of such a list.
     shapes: Vec<Vec<usize>>,
     numbers: BTreeMap<Vec<usize>, u32>,
     rows: Vec<u32>,

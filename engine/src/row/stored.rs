@@ -134,7 +134,8 @@ impl TypedRows for Batch {
 
 /// First byte of a stored batch. The rest is in Arrow's IPC format.
 const BATCH: u8 = b'A';
-/// Second byte of a stored batch that may have objects. A table from outside is stored without it.
+/// Follows [`BATCH`] if the batch has columns of objects. A user's table is stored without this marker, so it cannot
+/// bring in such columns.
 const WITH_OBJECTS: u8 = b'O';
 /// Tag of a struct, and so the first byte of every row. It is a control character, so that a row is not mistaken for
 /// text.

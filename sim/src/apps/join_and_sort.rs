@@ -60,7 +60,7 @@ fn graph() -> Graph {
 /// A mapper or reducer. It receives the task's whole input, and appends the task's output to the vector.
 type TaskFunction = dyn Fn(&Attempt<'_>, &[u8], &mut Vec<u8>) + Send + Sync;
 
-/// Buffers a task's input, and calls the function once at the end.
+/// A runner that collects a task's whole input, and then passes it to its [`TaskFunction`].
 struct BufferingRunner(Box<TaskFunction>);
 
 struct Task<'t> {

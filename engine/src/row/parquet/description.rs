@@ -1,4 +1,5 @@
-//! Describes the columns of a batch in few bytes. Each partial of totals carries the description of its input.
+//! Encodes the schema of a batch compactly. Each partial result of an aggregation carries the encoded schema of its
+//! input, its *description*.
 //!
 //! ```text
 //! description: 'r' | (name, 0, type as text, 0 or 1 if nullable)*  or  'A' | an empty batch
@@ -48,7 +49,7 @@ fn add_extras(extras: &Value<'_>, fields: &mut [Field]) -> Option<()> {
     Some(())
 }
 
-/// Takes a text that ends with the byte 0 or 1 from `rest`. Also returns whether that byte is 1.
+/// Removes the bytes up to the first 0 or 1 from `rest`. Returns them as text, and whether the terminator is 1.
 fn take_flagged_text<'d>(rest: &mut &'d [u8]) -> Option<(&'d str, bool)> {
     let len = rest.iter().position(|byte| matches!(byte, 0 | 1))?;
     let flagged = rest.split_off(..=len)?;

@@ -178,8 +178,8 @@ impl Batch {
         Ok(Source::new(self, None)?.row_sizes())
     }
 
-    /// Interleaves the rows of batches with different schemas. `order` has the index of each row's batch, and its number
-    /// there, which counts up from 0. With `merges`, they get a common schema where possible, as they do in an output.
+    /// Interleaves the rows of batches with different schemas. `order` has a pair (batch, row) for each output row,
+    /// and lists each batch's rows in order. With `merges`, they get a common schema where possible, as in an output.
     pub(crate) fn in_order(mut batches: Vec<Self>, order: &[(usize, usize)], merges: bool) -> Vec<Self> {
         if batches.len() == 1 || order.is_empty() {
             batches.truncate(1);

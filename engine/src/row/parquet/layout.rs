@@ -53,7 +53,7 @@ impl Declared {
         Some(Self { field: with_usual_names(field), categories: kept })
     }
 
-    /// The field, in which each dictionary with categories is marked as ordered.
+    /// Returns its field, with the `ordered` flag set on each dictionary whose categories are known.
     fn output_field(&self) -> FieldRef {
         if self.categories.iter().all(Option::is_none) {
             return self.field.clone();

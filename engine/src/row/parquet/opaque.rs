@@ -3,7 +3,7 @@
 //!
 //! - A column of *values* has a [`Value`] in each cell, such as JSON's numbers of both kinds. It is read like any other.
 //! - A column of *objects* has bytes that only the engine's caller understands, such as Python's. The engine only moves
-//!   them. They may be code, so no file and no table from outside can have such a column: see [`refuse_objects`].
+//!   them. Unpickling them can run code, so [`refuse_objects`] rejects such columns in inputs.
 
 use std::mem::discriminant;
 use std::sync::Arc;
@@ -131,7 +131,7 @@ impl Batch {
         Some(batch)
     }
 
-    /// Whether a column has values at some depth.
+    /// Whether any column is, or contains, an opaque column of values.
     pub(crate) fn has_opaque_values(&self) -> bool {
         self.fields().iter().any(|field| contains(field, VALUES))
     }

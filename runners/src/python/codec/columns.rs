@@ -27,8 +27,11 @@ pub(crate) fn write_pair(batch: &Batch, out: &mut Vec<u8>) -> Result<(), Message
 /// The number of rows in a pair of an action's result, given its first bytes.
 pub(crate) fn rows_of_pair(head: &[u8]) -> u64 {
     let mut reader = Reader(head);
-    let has_columns = reader.byte() == Some(mark::INT);
-    reader.len().filter(|_| has_columns).unwrap_or(1) as u64
+    let is_batch = reader.byte() == Some(mark::INT);
+    match reader.len() {
+        Some(rows) if is_batch => rows as u64,
+        _ => 1,
+    }
 }
 
 /// Appends the columns of a batch.
@@ -96,7 +99,7 @@ fn write_objects(name: &str, list: &[u8], pickler: &mut Pickler<'_>) {
     pickler.text(b"o");
     pickler.bytes(list);
 
-    // The list has its nulls.
+    // No rows are listed as null, because the list itself holds `None` for them.
     pickler.begin_list();
     pickler.end_list();
     pickler.end_list();

@@ -29,7 +29,7 @@ pub(super) struct ColumnWriter {
 
 enum LeafWriter {
     Common(Box<Chunk>),
-    /// That of the `parquet` crate, for decimals and other rare types.
+    /// The writer of the `parquet` crate, for decimals and other rare types.
     Rare(Box<ArrowColumnWriter>),
 }
 
