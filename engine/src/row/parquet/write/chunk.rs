@@ -15,7 +15,6 @@ use parquet::file::writer::{SerializedPageWriter, SerializedRowGroupWriter, Trac
 use parquet::schema::types::ColumnDescPtr;
 
 use super::bounds::{Bounds, Summary};
-use super::compressor::Compressor;
 use super::levels::Leaf;
 use super::runs;
 use super::values::{Tally, Values};
@@ -30,7 +29,7 @@ const HEADER_BYTES: usize = 64;
 
 pub(super) struct Chunk {
     column: ColumnDescPtr,
-    compressor: Compressor,
+    codec: Codec,
     pages: Vec<DataPage>,
     /// The compressed bytes of `pages`.
     closed_bytes: usize,
@@ -53,7 +52,7 @@ impl Chunk {
         Self {
             values: Values::new(column.physical_type()),
             column,
-            compressor: Compressor::new(codec),
+            codec,
             pages: Vec::new(),
             closed_bytes: 0,
             rows: 0,
@@ -90,7 +89,7 @@ impl Chunk {
         let (encoding, tally) = self.values.end_page(&mut data);
 
         let page = Page::DataPage {
-            buf: self.compressor.compress(&data)?,
+            buf: compress(&data, self.codec)?,
             num_values: entries.try_into()?,
             encoding,
             def_level_encoding: Encoding::RLE,
@@ -112,7 +111,7 @@ impl Chunk {
             self.end_page()?;
         }
 
-        let mut metadata = ColumnChunkMetaData::builder(self.column.clone()).set_compression(self.compressor.codec());
+        let mut metadata = ColumnChunkMetaData::builder(self.column.clone()).set_compression(self.codec);
         let encodings = self.encodings();
         let used = encodings.iter().map(|pages| pages.encoding).chain([Encoding::RLE]);
         metadata = metadata.set_encodings(used.collect()).set_page_encoding_stats(encodings);
@@ -167,7 +166,7 @@ impl Chunk {
     fn dictionary_page(&self) -> Result<Option<CompressedPage>> {
         let Some(dictionary) = self.values.dictionary() else { return Ok(None) };
         let page = Page::DictionaryPage {
-            buf: Compressor::new(self.compressor.codec()).compress(dictionary.plain())?,
+            buf: compress(dictionary.plain(), self.codec)?,
             num_values: dictionary.len().try_into()?,
             encoding: Encoding::PLAIN,
             is_sorted: false,
@@ -246,4 +245,18 @@ fn write_levels(levels: &[u8], max_level: i16, out: &mut Vec<u8>) {
     runs::write(levels, runs::bit_width(max_level as u32), out);
     let len = (out.len() - start) as u32;
     out[len_offset..start].copy_from_slice(&len.to_le_bytes());
+}
+
+fn compress(page: &[u8], codec: Codec) -> Result<Bytes> {
+    let mut bytes = match codec {
+        Codec::SNAPPY => snap::raw::Encoder::new().compress_vec(page)?,
+        Codec::ZSTD(level) => zstd::bulk::compress(page, level.compression_level())?,
+        _ => {
+            let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
+            gzip.write_all(page)?;
+            gzip.finish()?
+        }
+    };
+    bytes.shrink_to_fit();
+    Ok(Bytes::from(bytes))
 }

@@ -9,7 +9,6 @@ mod bounds;
 pub(super) mod categories;
 mod chunk;
 mod column;
-mod compressor;
 mod float_order;
 mod interner;
 mod levels;
