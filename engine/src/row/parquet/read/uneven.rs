@@ -34,7 +34,13 @@ pub(super) fn safe_rows(file: &Windows, chunks: &[&ColumnChunkMetaData], rows: u
 
 fn may_expand(chunk: &ColumnChunkMetaData) -> bool {
     let is_dictionary = |encoding| matches!(encoding, Encoding::PLAIN_DICTIONARY | Encoding::RLE_DICTIONARY);
-    let is_small = chunk.unencoded_byte_array_data_bytes().is_some_and(|bytes| bytes <= MAX_BYTES as i64);
+
+    // Besides the bytes of its values, a chunk has at most a length or an index for each. Without these, its pages hold
+    // each plain value and each entry of the dictionary once.
+    let overhead = chunk.num_values().saturating_mul(size_of::<u32>() as i64);
+    let stored = chunk.uncompressed_size().saturating_sub(overhead).max(0);
+    let repeated = chunk.unencoded_byte_array_data_bytes().map(|bytes| bytes.saturating_sub(stored));
+    let is_small = repeated.is_some_and(|bytes| bytes <= MAX_BYTES as i64);
     chunk.column_type() == Physical::BYTE_ARRAY && chunk.encodings().any(is_dictionary) && !is_small
 }
 
