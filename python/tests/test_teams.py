@@ -174,7 +174,7 @@ def test_variables_memory_and_capabilities_can_be_chosen(request: pytest.Fixture
     with choose("cluster", request, env={"SHADE": "a=b"}, memory="200MiB"):
         assert gm.from_list([0]).map(lambda _: os.environ["SHADE"]).collect() == ["a=b"]
         with pytest.raises(gm.JobError, match="(?i)memory"):
-            gm.from_list([400 << 20]).map(lambda n: time.sleep(len([b"x" * n]) and 60)).count()
+            gm.from_list([400 << 20]).map(lambda n: (b"x" * n, time.sleep(60))).count()
     with choose("cluster", request, require="gpu"), pytest.raises(gm.JobError, match=r"\bgpu\b"):
         gm.from_list([0]).map(abs).count()
 
