@@ -13,7 +13,6 @@ import math
 import pickle
 import struct
 import sys
-import tempfile
 from itertools import islice
 from typing import IO, Any, Iterable, Iterator, NamedTuple, Sequence
 
@@ -212,6 +211,8 @@ class Held:
 
     def spill(self) -> None:
         if not self.file:
+            import tempfile
+
             self.file = tempfile.TemporaryFile(dir=process.temporary_folder)
 
         size = self.file.write(packed(self.results))

@@ -2,6 +2,8 @@
 
 A node says what is computed. `schema.py` resolves the columns of nodes, and `lowering.py` decides
 how they are computed. Nodes and operations compare by identity.
+
+An operation never changes. Its class is not frozen, because that would add 10 ms to each script.
 """
 
 from __future__ import annotations
@@ -51,14 +53,14 @@ class Operation:
 # Sources.
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(eq=False, repr=False)
 class ReadFiles(Operation):
     files: Files
     # Replaces the operator that passes on the records as they are read.
     decoder: Operator | None = None
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(eq=False, repr=False)
 class ReadStored(Operation):
     """A list, a cache, or the result of a job."""
 
@@ -72,7 +74,7 @@ class ReadStored(Operation):
     to_rows: Operator | None = None
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(eq=False, repr=False)
 class ReadDataset(Operation):
     """A dataset of pyarrow. `pieces` holds its fragments."""
 
@@ -83,7 +85,7 @@ class ReadDataset(Operation):
 # Functions.
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(eq=False, repr=False)
 class Call(Operation):
     """Calls a user's function for each record, batch or group."""
 
@@ -99,7 +101,7 @@ class Call(Operation):
     size: int = 0
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(eq=False, repr=False)
 class MapGroups(Operation):
     """Its input is a `GroupKeys`."""
 
@@ -107,7 +109,7 @@ class MapGroups(Operation):
     is_shuffle = True
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(eq=False, repr=False)
 class Transform(Operation):
     """Operators whose results have no known columns, such as those on pairs."""
 
@@ -118,37 +120,37 @@ class Transform(Operation):
 # Columns.
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(eq=False, repr=False)
 class Select(Operation):
     names: list[str]
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(eq=False, repr=False)
 class Drop(Operation):
     names: list[str]
     is_strict: bool
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(eq=False, repr=False)
 class Rename(Operation):
     names: dict[str, str]
     is_strict: bool
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(eq=False, repr=False)
 class Explode(Operation):
     names: list[str]
     keeps_empty: bool
     drops_rows = True
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(eq=False, repr=False)
 class Unnest(Operation):
     names: list[str]
     separator: str | None
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(eq=False, repr=False)
 class Cast(Operation):
     targets: dict[str, Target]
     # The same types as columns. Without pyarrow, lists have no types.
@@ -156,14 +158,14 @@ class Cast(Operation):
     is_strict: bool
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(eq=False, repr=False)
 class Require(Operation):
     """Gives each row these columns, for an action that names them."""
 
     names: list[str]
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(eq=False, repr=False)
 class AsTables(Operation):
     """Gives the rows their known columns and types, for an action that makes tables."""
 
@@ -171,7 +173,7 @@ class AsTables(Operation):
 # Rows.
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(eq=False, repr=False)
 class Sample(Operation):
     """Chooses rows by the number of their task, as `sample` and `shard` do."""
 
@@ -179,7 +181,7 @@ class Sample(Operation):
     drops_rows = True
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(eq=False, repr=False)
 class Head(Operation):
     """At least the first n records. It runs as a job of its own, which may stop early."""
 
@@ -187,7 +189,7 @@ class Head(Operation):
     drops_rows = True
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(eq=False, repr=False)
 class Limit(Operation):
     """Exactly the first n records of a `Head`."""
 
@@ -195,14 +197,14 @@ class Limit(Operation):
     is_shuffle = True
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(eq=False, repr=False)
 class Counted(Operation):
     """The same records, stored by a job of their own so that the next node can number them."""
 
     is_shuffle = True
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(eq=False, repr=False)
 class RowIndex(Operation):
     """Its input is a `Counted`."""
 
@@ -210,7 +212,7 @@ class RowIndex(Operation):
     offset: int
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(eq=False, repr=False)
 class SplitByNumber(Operation):
     """One part of a random split of a `Counted`."""
 
@@ -220,7 +222,7 @@ class SplitByNumber(Operation):
     drops_rows = True
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(eq=False, repr=False)
 class SplitByKey(Operation):
     """One part of a random split: the records whose keys have these hashes."""
 
@@ -233,7 +235,7 @@ class SplitByKey(Operation):
 # Shuffles.
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(eq=False, repr=False)
 class Key:
     """What records are sorted, grouped or compared by: a function, columns, or the whole record."""
 
@@ -241,21 +243,21 @@ class Key:
     names: list[str] | None = None
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(eq=False, repr=False)
 class Sort(Operation):
     key: Key
     descends: bool | list[bool]
     is_shuffle = True
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(eq=False, repr=False)
 class Distinct(Operation):
     key: Key
     is_shuffle = True
     drops_rows = True
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(eq=False, repr=False)
 class GroupKeys(Operation):
     """Gives each row its key, for one `MapGroups`.
 
@@ -276,7 +278,7 @@ class Total(NamedTuple):
     is_lenient: bool = False
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(eq=False, repr=False)
 class Aggregate(Operation):
     """A row for each group, with its keys and its totals. Without keys, all rows are one group."""
 
@@ -285,13 +287,13 @@ class Aggregate(Operation):
     is_shuffle = True
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(eq=False, repr=False)
 class Shuffle(Operation):
     seed: int
     is_shuffle = True
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(eq=False, repr=False)
 class Repartition(Operation):
     parts: int
     # Whether the records may be read back as Python's values.
@@ -299,7 +301,7 @@ class Repartition(Operation):
     is_shuffle = True
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(eq=False, repr=False)
 class SortByFolder(Operation):
     """Sorts rows by the columns of `partition_by`. `columns` names the items of tuples."""
 
@@ -309,12 +311,12 @@ class SortByFolder(Operation):
     is_shuffle = True
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(eq=False, repr=False)
 class Union(Operation):
     is_shuffle = True
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(eq=False, repr=False)
 class ByKey(Operation):
     """Passes pairs through `before`, and then reduces the values of each key."""
 
@@ -327,13 +329,13 @@ class ByKey(Operation):
     is_shuffle = True
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(eq=False, repr=False)
 class JoinPairs(Operation):
     how: str
     is_shuffle = True
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(eq=False, repr=False)
 class JoinRows(Operation):
     how: str
     left_keys: list[str]
@@ -347,7 +349,7 @@ class JoinRows(Operation):
         return {left for left, right in zip(self.left_keys, self.right_keys) if left == right}
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(eq=False, repr=False)
 class SemiJoin(Operation):
     """The left rows with a match, or those without. Its right input has only distinct keys."""
 

@@ -38,7 +38,7 @@ class AmbiguousOrder(ValueError):
     """The cells of a column can be ordered in several ways."""
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(eq=False, repr=False)
 class Ranked(nodes.Transform):
     """Pairs rows with the key of these columns, for `top`, `min` and `max`."""
 
