@@ -109,8 +109,8 @@ def test_a_function_gets_only_the_columns_that_it_reads(monkeypatch: pytest.Monk
 
     pq.write_table(typed(50), "in.parquet")
     decoded: set[str] = set()
-    lists = Source.lists
-    monkeypatch.setattr(Source, "lists", lambda *arguments: [decoded.update(rows[0]) or rows for rows in lists(*arguments)])
+    columns = Source.columns
+    monkeypatch.setattr(Source, "columns", lambda *arguments: decoded.update(columns(*arguments)) or columns(*arguments))
     data = gm.read_parquet("in.parquet").filter(is_even).rename({"small": "s"}).with_column("id", lambda row: row["s"])
     with gm.in_process():
         assert data.to_arrow()["id"].to_pylist() == typed(50)["small"].to_pylist()[::2]

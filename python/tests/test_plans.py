@@ -1,41 +1,10 @@
-"""What a plan may refer to, and which plans a worker refuses."""
+"""Which plans a worker refuses."""
 
 from __future__ import annotations
 
-from pathlib import Path
-from typing import Any
-
 import gristmill as gm
 import pytest
-from gristmill import counter
-from gristmill._plan import shipping
-from gristmill._worker import names, plan
-from operations import ACTIONS, TRANSFORMATIONS
-
-
-@pytest.mark.one_version
-def test_plans_have_only_such_names(monkeypatch: pytest.MonkeyPatch) -> None:
-    found: set[str] = set()
-
-    class Listing(plan.Unpickler):
-        def find_class(self, module: str, name: str) -> Any:
-            found.update([name] if module.startswith("gristmill") else [])
-            return super().find_class(module, name)
-
-    def write(path: str, *arguments: Any) -> list[str]:
-        usual(path, *arguments)
-        with open(path, "rb") as file:
-            for _ in range(3):
-                Listing(file, str(Path(path).parent)).load()
-        raise InterruptedError
-
-    usual = shipping.write
-    monkeypatch.setattr(shipping, "write", write)
-    for operation in (*TRANSFORMATIONS.values(), *ACTIONS.values()):
-        data = gm.from_list([(1, 2)]).map(lambda pair: counter("a", "b") or pair, retries=1)
-        with pytest.raises(InterruptedError):
-            operation.on_dataset(data, gm.from_list([])).write_json("out", partition_by="key")
-    assert len(found) > 35 and found - set(names.NAMES) == {"counter"}
+from gristmill._worker import plan
 
 
 @pytest.mark.parametrize(

@@ -92,6 +92,7 @@ def test_rows_are_tagged_as_their_single_cells_are() -> None:
     from gristmill._codec.cells import packable
     from gristmill._task.frames import Up
     from gristmill._task.output import Rows
+    from gristmill._task.position import Position
     from gristmill._worker.again import text_of_rows
 
     phases = [
@@ -116,7 +117,7 @@ def test_rows_are_tagged_as_their_single_cells_are() -> None:
         def write(self, kind: Up, payload: bytearray) -> None:
             frames.append(bytes(payload))
 
-    output = Rows(Streams(), has_types=True)
+    output = Rows(Streams(), Position(""), has_types=True)
     output.write((None, row) for row in rows)
     output.flush()
     assert text_of_rows(b"".join(frames)).splitlines() == [repr(packable(row)) for row in rows]

@@ -243,7 +243,9 @@ class Actor:
         scope = Scope(item.file)
         record = unpacked(item.data)
         changes = Changes(record, item.shared)
-        attempts = Attempts(self.function, self.call, self.results_of, scope, may_restart=False)
+        attempts = Attempts(
+            self.function, lambda: self.call, self.results_of, scope, may_restart=False
+        )
         attempts.gate = gate
         results: Iterator[Record]
         if item.is_run:

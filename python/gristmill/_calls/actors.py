@@ -17,6 +17,7 @@ from gristmill._calls import runs, tables
 from gristmill._calls.attempts import JITTER, skip_of
 from gristmill._calls.copies import Packed, is_flat, packed, snapshot, unpacked
 from gristmill._calls.function import FLAT, Function, halves
+from gristmill._calls.instances import Instances
 from gristmill._calls.outcomes import Item, Outcome, Piece, Reply, bytes_of_results, reply_of
 from gristmill._calls.runs import Run
 from gristmill._calls.saved import SavedCalls
@@ -66,7 +67,9 @@ class ActorConfig(NamedTuple):
     local_actors: dict[int, Actor] | None
     # Digest of the class and arguments of each function with `keep`, by function number.
     instances: Mapping[int, str]
-    watched: Watched = Watched()
+    watched: Watched
+    # The instances that tasks call in this interpreter.
+    own_instances: Instances
 
 
 class Crash(Exception):

@@ -18,7 +18,7 @@ import threading
 import time
 import zlib
 from itertools import chain
-from typing import Callable, Iterator
+from typing import Any, Callable, Iterator
 
 from gristmill._calls.awaiting import READY, awaited
 from gristmill._calls.copies import Held, restored, snapshot
@@ -131,19 +131,19 @@ class Attempts:
     def __init__(
         self,
         function: Function,
-        call: UserFunction,
+        get_call: Callable[[], UserFunction],
         results_of: ResultsOf,
         scope: Scope,
         may_restart: bool,
     ) -> None:
-        """`call` is the function, or the instance of its class. `results_of` is one of the
-        function's.
+        """`get_call` returns the function, or the instance of its class. It may build that, and is
+        not called before a record needs it. `results_of` is one of the function's.
 
         With `may_restart`, large results are streamed before the call ends. If the call then fails,
         the task restarts.
         """
         self.function = function
-        self.call = call
+        self.get_call = get_call
         self.scope = scope
         self.may_restart = may_restart
         self.results_of = results_of
@@ -153,6 +153,10 @@ class Attempts:
         self.retried: list[Record] = []
         # While a batch is halved: the index in it of the current part's first row.
         self.first_row = 0
+
+    @functools.cached_property
+    def call(self) -> UserFunction:
+        return self.get_call()
 
     def called_with(self, record: Record) -> Record:
         """The object that the last attempt for a record has got. Call it once for each record."""
@@ -216,6 +220,43 @@ class Attempts:
 
     def all_results(self, record: Record) -> Records:
         return tuple(self.results((record,), position=None))
+
+    def value_function(self) -> UserFunction:
+        """For `filter` and `with_column` without skips: a function from a row to its value.
+
+        The row's cells must be immutable, or the function must leave them alone.
+        """
+        call = self.call
+        if self.function.reads is not None:
+            call = self.call_with_declared_row
+        if not self.may_fail:
+            return call
+
+        counts = self.scope.counts
+
+        def value_of(record: Record) -> Any:
+            counts_before = counts.copy() if counts else None
+            try:
+                value = call(record)
+                if type(value) in IMMUTABLE:
+                    return value
+                results = self.results_of(record, awaited(value))
+            except BaseException as error:
+                if not is_record_error(error):
+                    raise
+                self.scope.reset(counts_before)
+                results = self.recovered(error, record)
+                self.retried.clear()
+
+            rows = list(results)
+            column = self.function.column
+            return bool(rows) if column is None else rows[0][column]
+
+        return value_of
+
+    def call_with_declared_row(self, record: Record) -> Any:
+        function = self.call
+        return function(self.function.declared_row(record))
 
     def attempt(self, record: Record) -> Records:
         if not self.gate:

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections import deque
 from itertools import chain, islice
 from time import perf_counter, process_time
-from typing import Callable, Iterator, Mapping, NamedTuple, Sequence
+from typing import Callable, Iterable, Iterator, Mapping, NamedTuple, Sequence
 
 from gristmill._calls import opened, tables
 from gristmill._calls.attempts import Attempts
@@ -46,6 +46,7 @@ from gristmill._script.values import IMMUTABLE
 from gristmill._task import figures, profile
 from gristmill._task.frames import TICKET, Answer, Site, Up
 from gristmill._task.position import Place
+from gristmill._task.selections import Selection
 from gristmill._task.task import Task
 from gristmill._task.writer import Record, Records, UserFunction, Writer
 
@@ -102,6 +103,8 @@ class Stage(NamedTuple):
     """Adjacent stateless operators, which a helper runs together."""
 
     apply: Callable[[Records], Records]
+    # None if its calls must alternate with those of other functions as in a plain loop.
+    apply_to_selections: Callable[[Iterable[Selection]], Iterable[Selection]] | None
     functions: Sequence[UserFunction]
     watch: Watch
     # Whether the stage's function has options, which suggests that each call may cost money.
@@ -200,6 +203,7 @@ class Helpers(Window):
 
     def write_stretch(self, first: Record, later_records: Iterator[Record]) -> None:
         """Runs the stage on the next stretch of records, and adapts the length of stretches."""
+        self.build_instance()
         started = perf_counter()
         is_trial = self.may_share and started >= self.next_trial
         length = self.stretch_length
@@ -222,6 +226,27 @@ class Helpers(Window):
         growth = min(MAX_STRETCH_GROWTH, STRETCH_SECONDS / elapsed)
         next_length = int(self.stretch_length * growth) + 1
         self.stretch_length = min(next_length, MAX_STRETCH_RECORDS)
+
+    def build_instance(self) -> None:
+        """Call this before a call is timed or its errors are caught."""
+        if self.attempts:
+            self.attempts.call  # noqa: B018
+
+    def takes_selection(self) -> bool:
+        if not self.stage.apply_to_selections or self.helper_count or not self.is_idle():
+            return False
+        if self.may_share and perf_counter() >= self.next_trial:
+            return False
+        if self.saved_calls:
+            return self.is_too_fast_to_save() and not self.saved_calls.has_calls()
+        return self.seconds < PER_RECORD
+
+    def write_selection(self, selection: Selection) -> None:
+        assert self.stage.apply_to_selections
+        self.received.add(len(selection))
+        for result in self.stage.apply_to_selections([selection]):
+            self.out.write_selection(result)
+        self.watch.check_in(self.task)
 
     # Making calls.
 
@@ -298,6 +323,7 @@ class Helpers(Window):
         """Makes a call and saves it. Returns the outcome, and part of a message if the call mutated
         state or shared objects.
         """
+        self.build_instance()
         if not (item.key or item.shared):
             return self.outcome_of(record, item.file), None
 
@@ -400,6 +426,7 @@ class Helpers(Window):
         evidence_of_state = None
         size = 0
         current = self.task.position.current
+        self.build_instance()
         started = perf_counter()
         for item in piece.items:
             place = places.get(id(item))

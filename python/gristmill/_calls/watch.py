@@ -102,5 +102,11 @@ class Watched:
         functions = {self.numbers[index]: call} if index in self.numbers else {}
         return Watch(functions, is_strict=True)
 
+    def add_instance(self, index: int, instance: object) -> None:
+        """Has tasks watch an instance that they call themselves."""
+        if index in self.numbers:
+            self.of_tasks.memories[self.numbers[index]] = Memory(instance)
+            self.of_tasks.is_strict = True
+
     def has_stateful(self, functions: Sequence[object]) -> bool:
         return not set(map(id, self.stateful)).isdisjoint(map(id, functions))

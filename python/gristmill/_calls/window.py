@@ -185,6 +185,9 @@ class Window(Writer):
         current.bytes += len(data)
         current.record_count += len(run.offsets)
 
+    def takes_selection(self) -> bool:
+        return False
+
     def needs_whole_rows(self) -> bool:
         return self.saved_calls is not None and self.saved_calls.needs_whole_rows()
 

@@ -190,12 +190,24 @@ def metadata_of(schema: pa.Schema) -> dict[bytes, bytes]:
     return entries
 
 
-def streams_of(batch: pa.RecordBatch) -> Iterator[pa.Buffer]:
-    """Splits a batch into IPC streams of about `BYTES` and at most `ROWS` rows, for the program."""
+def streams_of(batch: pa.RecordBatch, rows: int | None = None) -> Iterator[pa.Buffer]:
+    """Splits a batch into IPC streams for the program, by default of `rows_per_stream` rows."""
     metadata = metadata_of(batch.schema)
     batch = batch.replace_schema_metadata(metadata or None)
-    if len(batch) <= ROWS and batch.get_total_buffer_size() <= BYTES:
+    if len(batch) <= (rows or ROWS) and batch.get_total_buffer_size() <= BYTES:
         return iter([serialised(batch)])
+
+    rows = rows or rows_per_stream(batch)
+    # An empty batch still becomes one stream.
+    starts = range(0, max(len(batch), 1), rows)
+    slices = (batch.slice(start, rows) for start in starts)
+    return (serialised(compact(piece)) for piece in slices)
+
+
+def rows_per_stream(batch: pa.RecordBatch) -> int:
+    """As many rows as have about `BYTES`, but at most `ROWS`."""
+    if batch.get_total_buffer_size() <= BYTES:
+        return ROWS
 
     size = 0
     for column in batch.columns:
@@ -203,11 +215,7 @@ def streams_of(batch: pa.RecordBatch) -> Iterator[pa.Buffer]:
         size += column.indices.nbytes if is_dictionary else column.nbytes
 
     fitting_rows = len(batch) * BYTES // (size + 1)
-    rows = max(1, min(ROWS, fitting_rows))
-    # An empty batch still becomes one stream.
-    starts = range(0, max(len(batch), 1), rows)
-    slices = (batch.slice(start, rows) for start in starts)
-    return (serialised(compact(piece)) for piece in slices)
+    return int(max(1, min(ROWS, fitting_rows)))
 
 
 def compact(batch: pa.RecordBatch) -> pa.RecordBatch:

@@ -12,11 +12,12 @@ from array import array
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from itertools import chain, repeat
+from operator import length_hint
 from typing import TYPE_CHECKING, Any, NamedTuple, Sequence
 
 from gristmill._codec.tags import FIRST_DAY, MAX_DEPTH, tagged_with_zone, with_tags
 from gristmill._codec.types import TAG_MARK, UnsupportedValue, as_json, built_in_equivalent
-from gristmill._script.values import PLAIN
+from gristmill._script.values import IMMUTABLE, PLAIN
 
 if TYPE_CHECKING:
     import numpy as np
@@ -161,6 +162,15 @@ def estimated_bytes(value: Any, depth: int = 0) -> int:
         array_bytes: int = getattr(value, "nbytes", 0)
         return SMALL + array_bytes
     return SMALL
+
+
+def estimated_total(cells: Sequence[Any], kinds: set[type]) -> int:
+    """The sum of `estimated_bytes`, given the types of the cells."""
+    if kinds <= {str, bytes}:
+        return SMALL * len(cells) + sum(map(len, cells))
+    if kinds <= IMMUTABLE:
+        return SMALL * len(cells) + sum(map(length_hint, cells))
+    return sum(map(estimated_bytes, cells))
 
 
 def is_array(value: object) -> bool:

@@ -10,7 +10,7 @@ from datetime import date
 from decimal import MAX_EMAX, MIN_EMIN, Context, Decimal
 from itertools import islice, repeat
 from operator import add
-from typing import Any, Callable, Iterable, Iterator
+from typing import Any, Callable, Iterable, Iterator, Mapping
 
 from gristmill._codec import tags
 from gristmill._codec.moments import moments_in, spans_of
@@ -74,8 +74,10 @@ def cells_of(form: str, data: Any) -> Any:
         return tags.loads(data)
     if form == "s":
         text = data.decode("utf-8", "surrogateescape")
+        texts = text.split("\0")
         # Each string ends with a NUL, so the last piece is empty.
-        return text.split("\0")[:-1]
+        texts.pop()
+        return texts
 
     type_code = "d" if form == "f" else "q"
     numbers: Any = array(type_code, data)
@@ -128,33 +130,41 @@ def copying_builder(names: list[str]) -> Callable[..., list[dict[str, Any]]]:
     return namespace["build"]  # type: ignore[no-any-return]
 
 
-def columns_in(content: memoryview) -> tuple[list[str], list[Iterable[Any]]]:
-    """The names of the columns, and the cells of each."""
-    names = []
-    columns = []
+def columns_in(content: memoryview) -> dict[str, Iterable[Any]]:
+    """The cells of each column. Only a column that is a list may have mutable ones."""
+    columns = {}
     for name, form, data, missing in pickle.loads(content[HEADER_BYTES:]):
         cells = cells_of(form, data)
         if missing:
             cells = list(cells)
         for row in missing:
             cells[row] = None
-        names.append(name)
-        columns.append(cells)
-    return names, columns
+        columns[name] = cells
+    return columns
 
 
 def lists_of_rows(content: memoryview) -> Iterator[list[dict[str, Any]]]:
     (row_count,) = struct.unpack_from("<I", content)
-    names, columns = columns_in(content)
-    rows = zip(*columns) if columns else repeat((), row_count)
-    make_rows = row_builder(len(names))
-    rows_per_list = CELLS // (len(names) + 1) + 1
-    while True:
-        next_rows = islice(rows, rows_per_list)
-        dicts = make_rows(next_rows, *names)
-        if not dicts:
-            return
-        yield dicts
+    return rows_in_lists(columns_in(content), row_count)
+
+
+def rows_in_lists(
+    columns: Mapping[str, Iterable[Any]], row_count: int
+) -> Iterator[list[dict[str, Any]]]:
+    iterators = {name: iter(cells) for name, cells in columns.items()}
+    length = rows_per_list(len(columns))
+    for start in range(0, row_count, length):
+        yield next_rows(iterators, min(length, row_count - start))
+
+
+def rows_per_list(width: int) -> int:
+    return CELLS // (width + 1) + 1
+
+
+def next_rows(columns: Mapping[str, Iterator[Any]], count: int) -> list[dict[str, Any]]:
+    cells = zip(*columns.values()) if columns else repeat(())
+    make_rows = row_builder(len(columns))
+    return make_rows(islice(cells, count), *columns)
 
 
 def spans_in(data: bytes | memoryview) -> Iterator[tuple[int, int]]:

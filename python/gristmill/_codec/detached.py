@@ -124,6 +124,8 @@ def all_detached(values: Iterable[Any]) -> Iterator[Any]:
 
 
 def detached(value: Any) -> Any:
+    if type(value) is list and are_unchanging(map(type, value)):
+        return value.copy()
     return Copier().copy(value)
 
 

@@ -34,7 +34,7 @@ from gristmill._codec.nearest import (
     with_plain_dates,
     with_short_decimals,
 )
-from gristmill._codec.numpy_columns import is_narrow_integer
+from gristmill._codec.numpy_columns import column_of_numbers, is_narrow_integer, numbers_of
 from gristmill._codec.series import cells_of, is_pandas_array, is_series
 from gristmill._codec.tables import Unsettled, distinct_names, is_table, records_of
 from gristmill._codec.types import NUMPY_TIME_KINDS
@@ -535,7 +535,8 @@ def is_array_of(column: pa.Array, array: np.ndarray) -> bool:
     if name_of(column.type) not in ("halffloat", "float", "double", "timestamp"):
         return False
 
-    original = column.to_numpy(zero_copy_only=False)
+    has_only_numbers = name_of(column.type) != "timestamp" and not column.null_count
+    original = numbers_of(column) if has_only_numbers else column.to_numpy(zero_copy_only=False)
     has_same_form = original.dtype == array.dtype and original.shape == array.shape
     return has_same_form and bool(original.tobytes() == array.tobytes())
 
@@ -587,7 +588,7 @@ def from_array(name: str, values: Any, like: pa.Array | None = None) -> Any:
             items = arrow_column(name, items)
         return pyarrow.FixedSizeListArray.from_arrays(items, list_size)
 
-    return pyarrow.array(values) if like is None else from_numbers(values, like)
+    return column_of_numbers(values) if like is None else from_numbers(values, like)
 
 
 def from_objects(name: str, values: list[Any], like: pa.Array | None) -> Any:
@@ -627,15 +628,18 @@ def from_numbers(array: np.ndarray, like: pa.Array) -> pa.Array:
 
     if array.dtype == numpy.int64 and is_narrow_integer(like.type):
         with contextlib.suppress(pyarrow.ArrowInvalid):
-            return pyarrow.array(array).cast(like.type)
+            return column_of_numbers(array).cast(like.type)
 
     has_floats = array.dtype.kind == "f"
     has_timestamps = array.dtype.kind == "M"
     if not has_floats and not has_timestamps:
-        return pyarrow.array(array)
+        return column_of_numbers(array)
 
     if is_array_of(like, array):
         return like
+    if has_floats and not like.null_count:
+        return column_of_numbers(array)
+
     original = like.to_numpy(zero_copy_only=False)
     if original.dtype != array.dtype:
         return pyarrow.array(array)
@@ -644,9 +648,6 @@ def from_numbers(array: np.ndarray, like: pa.Array) -> pa.Array:
         column = pyarrow.array(array)
         zone = getattr(like.type, "tz", None)
         return column.cast(like.type) if zone else column
-
-    if like.null_count == 0:
-        return pyarrow.array(array, from_pandas=False)
 
     nan_count = int(numpy.isnan(original).sum())
     nan_is_null = nan_count == like.null_count

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Iterable
 
 from gristmill._codec import tensors
 from gristmill._codec.arrow import name_of, types_in
+from gristmill._codec.cells import is_native_number
 from gristmill._codec.nearest import as_list, has_nanoseconds, with_plain_dates
 from gristmill._codec.tables import distinct_names
 
@@ -50,6 +51,9 @@ def array_for(column: pa.Array) -> np.ndarray:
         inner = array_for(column.flatten())
         return inner.reshape(len(column), column.type.list_size, *inner.shape[1:])
 
+    if name in ("int", "uint", "float", "double") and not column.null_count:
+        return numbers_of(column).copy()
+
     lacks_integers = name in INTEGERS and column.null_count > 0
     if lacks_integers or has_altered_parts(column.type) or has_nanoseconds(column.type):
         return as_objects(as_list(column), len(column))
@@ -61,6 +65,33 @@ def array_for(column: pa.Array) -> np.ndarray:
         for n, cell in enumerate(converted):
             converted[n] = stacked(cell)
     return converted
+
+
+def numbers_of(column: pa.Array) -> np.ndarray:
+    """A read-only array of numbers without nulls. `to_numpy` would first import pandas."""
+    import numpy
+
+    type_ = column.type
+    kind = {"int": "i", "uint": "u"}.get(name_of(type_), "f")
+    dtype = numpy.dtype(f"{kind}{type_.bit_width // 8}")
+    if not len(column):
+        return numpy.empty(0, dtype)
+
+    _, values = column.buffers()
+    return numpy.frombuffer(values, dtype, len(column), column.offset * dtype.itemsize)
+
+
+def column_of_numbers(array: np.ndarray) -> pa.Array:
+    """Like `pyarrow.array` for a vector, which would first import pandas."""
+    import numpy
+    import pyarrow
+
+    if type(array) is not numpy.ndarray or array.ndim != 1 or not is_native_number(array.dtype):
+        return pyarrow.array(array)
+
+    values = pyarrow.py_buffer(numpy.ascontiguousarray(array))
+    type_ = pyarrow.from_numpy_dtype(array.dtype)
+    return pyarrow.Array.from_buffers(type_, len(array), [None, values], null_count=0)
 
 
 def can_be_stacked(lists: pa.Array) -> bool:

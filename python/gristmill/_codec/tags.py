@@ -32,6 +32,8 @@ TAGGED_LENGTH = 3
 MAX_DEPTH = 6
 MAX_DECODED_DEPTH = MAX_DEPTH + 4
 MAX_ITEMS = 64
+# Maximum items on each level of a column's cells.
+MAX_CELL_ITEMS = 1 << 22
 # Maximum total length of all strings and bytes. marshal repeats a shared string for each reference,
 # so its output could be huge.
 MAX_TEXT = 32 << 20
@@ -47,7 +49,10 @@ class Untaggable(Exception):
 
 
 def with_tags(
-    values: list[Any], containers: set[type] = CONTAINERS, max_items: int = 0
+    values: list[Any],
+    containers: set[type] = CONTAINERS,
+    max_items: int = 0,
+    key_types: set[type] = PLAIN,
 ) -> list[Any] | None:
     """Tags values so that marshal preserves them.
 
@@ -80,7 +85,7 @@ def with_tags(
             raise Untaggable
         if kind is dict:
             keys = chain.from_iterable(values)
-            if not PLAIN.issuperset(map(type, keys)):
+            if not key_types.issuperset(map(type, keys)):
                 raise Untaggable
         return by_column(values, lambda group: tag_values(group, depth + 1))
 
@@ -88,6 +93,13 @@ def with_tags(
         return tag_values(values, depth=0)  # type: ignore[no-any-return]
     except Untaggable:
         return None
+
+
+def with_tags_of_cells(cells: list[Any]) -> list[Any] | None:
+    """Like `packable` for each cell of a column, as far as `with_tags` can do that."""
+    if PLAIN.issuperset(map(type, cells)):
+        return cells
+    return with_tags(cells, max_items=MAX_CELL_ITEMS, key_types={str})
 
 
 def with_tagged_dates(days: list[date | None]) -> list[Any]:

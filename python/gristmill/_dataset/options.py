@@ -15,7 +15,7 @@ from gristmill._dataset.declarations import columns_returned, names_read
 from gristmill._dataset.keywords import Keywords
 from gristmill._dataset.service_options import with_service_options
 from gristmill._dataset.value_rules import rule_of_rows
-from gristmill._plan.captures import FunctionCapture, is_async
+from gristmill._plan.captures import FunctionCapture, References, is_async
 from gristmill._plan.class_arguments import check_arguments, has_callable_instances
 from gristmill._plan.nodes import Call
 
@@ -32,8 +32,9 @@ class Options(TypedDict, total=False):
     """The options of `map`, `filter`, `with_column`, `foreach` and similar methods, for a slow,
     large or flaky function.
 
-    Pass them as keyword arguments. A class, an async function, and a function with `interpreters`,
-    `concurrency` or `timeout` run in interpreters of their own, so their records must be picklable.
+    Pass them as keyword arguments. An async function, a function with `interpreters`, `concurrency`
+    or `timeout`, and a class on a cluster run in interpreters of their own, so their records must
+    be picklable.
 
     Examples:
         >>> async def length(text):
@@ -250,6 +251,11 @@ def declared_state(method: str, options: Options) -> bool | None:
     return True
 
 
+def asks_for_interpreter(cls: type) -> bool:
+    """Whether a class may call `gm.interpreter`. A task that finds out later has to restart."""
+    return "interpreter" in References([cls]).names
+
+
 def call_of(
     method: str,
     function: Any,
@@ -311,7 +317,9 @@ def function_of(
             "make the function async, or add interpreters=..."
         )
 
-    needs_actors = bool(arguments or concurrency or interpreters or options.get("timeout"))
+    needs_actors = bool(concurrency or interpreters or options.get("timeout"))
+    if arguments:
+        needs_actors = needs_actors or bool(options.get("keep")) or asks_for_interpreter(function)
     if not interpreters:
         interpreters = 1 if concurrency else None
 
@@ -337,7 +345,7 @@ def function_of(
         saves_rows=saves_rows(method, called, options),
     )
     described = with_service_options(described, options)
-    needs_actors = needs_actors or described.has_gate or described.saves_rows
+    needs_actors = needs_actors or described.has_gate or described.saves_rows or described.closes
     # An instance may hold records until it is closed, so that must happen before its job ends.
     is_kept = described.is_kept and not described.closes
     return described._replace(needs_actors=needs_actors, is_kept=is_kept)

@@ -5,12 +5,13 @@ A plan stores an operator as its name and arguments, and each task starts its ow
 
 from __future__ import annotations
 
-from typing import Any, Mapping, Sequence, TypeVar
+from typing import Any, Iterable, Mapping, Sequence, TypeVar
 
 from gristmill._calls.function import Function
 from gristmill._script.subscripts import Proof
 from gristmill._task.engine import EngineOperator
 from gristmill._task.position import Cursor
+from gristmill._task.selections import Selection
 from gristmill._task.task import Task
 from gristmill._task.views import View
 from gristmill._task.writer import Records, Table, UserFunction, Writer
@@ -40,6 +41,8 @@ class Operator(Writer):
     # For a `Beginning`: whether its records may be JSON objects, from which the program can drop
     # unused fields.
     gives_json = False
+    # For an operator that takes views: whether it has `apply_to_selections`.
+    takes_selections = False
     # For an operator that takes views: whether it calls a function.
     calls = False
     # For an operator that takes views: whether it ends its task after a number of rows.
@@ -134,6 +137,13 @@ class Operator(Writer):
 
     def write_view(self, view: View) -> None:
         self.write(view.records(self.task.streams))
+
+    def apply_to_selections(self, selections: Iterable[Selection]) -> Iterable[Selection]:
+        raise NotImplementedError
+
+    def write_selection(self, selection: Selection) -> None:
+        for result in self.apply_to_selections([selection]):
+            self.out.write_selection(result)
 
     def end_input_frame(self, length: int) -> None:
         self.out.end_input_frame(length)

@@ -6,8 +6,7 @@ Operators that call functions get a window, which offloads calls to other interp
 from __future__ import annotations
 
 import functools
-import hashlib
-from typing import Any, Callable, Iterator, Mapping, NamedTuple, Optional, Sequence, Tuple
+from typing import Any, Callable, Iterable, Iterator, Mapping, NamedTuple, Optional, Sequence, Tuple
 
 from gristmill._calls.actors import ActorConfig, Actors, index_of
 from gristmill._calls.attempts import BY_FUNCTION, Attempts, skip_of, skipped_in
@@ -25,14 +24,16 @@ from gristmill._operators.base import Each, Operator, fields_needed
 from gristmill._operators.batches import columns_for
 from gristmill._operators.declared import Declared
 from gristmill._operators.flows import StageCount
-from gristmill._operators.handover import Copying, positions_of_copies
+from gristmill._operators.handover import positions_of_copies, with_copies
 from gristmill._operators.limits import Head
+from gristmill._operators.row_loop import add_column, filter_rows
 from gristmill._operators.turns import Turn, may_cost
 from gristmill._operators.views import Close
 from gristmill._script import process
 from gristmill._script.context import Skip
 from gristmill._script.subscripts import Proof
 from gristmill._task.frames import Up
+from gristmill._task.selections import Selection
 from gristmill._task.shuffle import Grouping
 from gristmill._task.task import Limit, Task
 from gristmill._task.writer import Record, Records, UserFunction, Writer
@@ -58,6 +59,8 @@ class Call(Each):
         self.function_with_options = function
         self.takes_views = function.method in ("filter", "with_column")
         self.calls = self.takes_views
+        # A skipped record needs its place at once.
+        self.takes_selections = self.takes_views and not function.skips
         self.maps_rows = function.method in ("map", "flat_map")
 
     def arranged(self, columns: Mapping[str, Any], is_strict: bool) -> dict[str, Any]:
@@ -88,7 +91,9 @@ class Call(Each):
         may_restart = not (description.opens_files or description.delivers)
         function = self.function
         results_of = function.checked_results_of
-        self.attempts = Attempts(function, function.call, results_of, self.task.scope, may_restart)
+        self.attempts = Attempts(
+            function, lambda: function.call, results_of, self.task.scope, may_restart
+        )
         self.attempts.complete_skip = self.complete_skip
         self.callers = [self.attempts]
         self.keeps_tables = self.is_batched and self.out.keeps_tables
@@ -115,12 +120,18 @@ class Call(Each):
         position = self.task.position if self.is_first else None
         return self.attempts.apply(records, position)
 
+    def apply_to_selections(self, selections: Iterable[Selection]) -> Iterable[Selection]:
+        function = self.attempts.value_function()
+        if self.function.column is None:
+            return filter_rows(self, selections, function)
+        return add_column(self, selections, function, self.function.column)
+
     def apply_to_batches(self, batches: Records) -> Iterator[Record]:
         for batch in batches:
-            if type(batch) is Empty:
-                yield from columns_for(self.function, batch.batch, self.task.scope)
-            else:
+            if type(batch) is not Empty:
                 yield from self.attempts.apply((batch,))
+            elif not self.function.arguments:
+                yield from columns_for(self.function, batch.batch, self.task.scope)
 
 
 # A digest of an operator's functions, and the fields that they provably read.
@@ -179,6 +190,14 @@ def fused(operators: Sequence[Each], records: Records) -> Records:
     return records
 
 
+def fused_on_selections(
+    operators: Sequence[Each], selections: Iterable[Selection]
+) -> Iterable[Selection]:
+    for operator in operators:
+        selections = operator.apply_to_selections(selections)
+    return selections
+
+
 def watch_of(chain: Chain) -> Watch | None:
     """None for a Dataset whose calls are all made in order, in the user's own process, and may
     keep state there.
@@ -199,7 +218,7 @@ def chained(chain: Chain, task: Task, out: Writer) -> Writer:
     gets_copies = set(positions_of_copies(chain.operators, out))
     for positions in reversed(stages(chain.operators)):
         if positions[-1] + 1 in gets_copies:
-            out = Copying(out)
+            out = with_copies(out)
         out = start_stage(chain, positions, task, out)
     return out
 
@@ -261,17 +280,21 @@ def window_for(
             task.streams.write(Up.SPENT)
 
     if call and actor_config:
+        number = index_of(call.function, actor_config.functions)
         if call.skips:
-            number = index_of(call.function, actor_config.functions)
             call.verdict = call.attempts.verdict = Verdict(task, call.function, number)
 
-        if call.function.needs_actors or is_isolated(task, actor_config, earlier):
+        if runs_in_actors(call.function, task) or is_isolated(task, actor_config, earlier):
             kind = RowActors if call.function.saves_rows else Actors
             actors = kind(task, next_link, call.function, actor_config, saved_calls, is_fresh)
             actors.complete_skip = call.complete_skip
             actors.verdict = call.verdict
             call.callers = [actors]
             return actors
+
+        if call.function.arguments:
+            instances = actor_config.own_instances
+            call.attempts.get_call = functools.partial(instances.of, number, call.function)
 
     if call:
         if not (saved_calls or call.attempts.may_fail):
@@ -292,6 +315,8 @@ def window_for(
         watch = lenient_watch(functions if may_have_state else ())
 
     stage = stage_of(chain.operators, positions, started, watch)
+    if must_run_alone:
+        stage = stage._replace(apply_to_selections=None)
     helpers = Helpers(task, next_link, stage, may_share, saved_calls, is_fresh)
     helpers.keeps_tables = started[0].keeps_tables
     if call:
@@ -342,6 +367,8 @@ def saved_calls_for(
     if not fingerprint:
         return None
 
+    import hashlib
+
     digest = hashlib.blake2b(fingerprint.encode(), digest_size=16).hexdigest()
     saved_calls = chain.importers.get(positions[0], SavedCalls)
     returns = returns_in(chain.operators[positions[-1] + 1 :])
@@ -365,6 +392,12 @@ def returns_in(later: Sequence[Operator]) -> Returns | None:
     return None
 
 
+def runs_in_actors(function: Function, task: Task) -> bool:
+    if function.needs_actors or not function.arguments:
+        return function.needs_actors
+    return bool(function.is_stateful) or not task.description.builds_instances
+
+
 def is_isolated(task: Task, actor_config: ActorConfig, earlier: Sequence[Operator]) -> bool:
     """Whether a function with options runs in actors even if its options do not need them."""
     keeps_views = all(operator.takes_views for operator in earlier if calls_functions(operator))
@@ -384,6 +417,7 @@ def stage_of(
     function = started[0].function_with_options
     return Stage(
         functools.partial(fused, started),
+        functools.partial(fused_on_selections, started),
         functions_called(started),
         watch,
         has_options=bool(function),

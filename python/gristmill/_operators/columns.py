@@ -11,7 +11,9 @@ from gristmill._calls.awaiting import READY, awaited
 from gristmill._codec.tables import fields_of, missing_column
 from gristmill._operators.base import Operator
 from gristmill._operators.each import RowOperator
+from gristmill._operators.row_loop import add_column
 from gristmill._task.engine import EngineOperator
+from gristmill._task.selections import Selection
 from gristmill._task.views import Columns, View
 from gristmill._task.writer import Record, Records, UserFunction
 
@@ -20,6 +22,8 @@ Named = Mapping[str, Any]
 
 
 class WithColumn(RowOperator):
+    takes_selections = True
+
     def __init__(self, function: UserFunction, name: str) -> None:
         super().__init__(function)
         self.name = name
@@ -30,9 +34,12 @@ class WithColumn(RowOperator):
         ready = READY
         for record in records:
             cell = function(record)
-            row = {**record} if type(record) is dict else {**fields_of(record)}
+            row = record.copy() if type(record) is dict else {**fields_of(record)}
             row[name] = cell if type(cell) in ready else awaited(cell)
             yield row
+
+    def apply_to_selections(self, selections: Iterable[Selection]) -> Iterable[Selection]:
+        return add_column(self, selections, self.function, self.name)
 
     def arranged(self, columns: Named, is_strict: bool) -> dict[str, Any]:
         return {**columns, self.name: []}
@@ -50,6 +57,11 @@ class Projection(Operator):
     """
 
     takes_views = True
+    takes_selections = True
+
+    def apply_to_selections(self, selections: Iterable[Selection]) -> Iterator[Selection]:
+        for selection in selections:
+            yield selection.with_cells(self.arranged(selection.cells, is_strict=False))
 
     def write(self, records: Records) -> None:
         self.out.write(self.apply(records))
@@ -92,9 +104,15 @@ class Fill(Operator):
     """Adds None for each of these columns that a row, or a file, lacks."""
 
     takes_views = True
+    takes_selections = True
 
     def __init__(self, names: Sequence[str]) -> None:
         self.names = names
+
+    def apply_to_selections(self, selections: Iterable[Selection]) -> Iterator[Selection]:
+        for selection in selections:
+            nulls = {name: [None] * len(selection) for name in self.absent_from(selection.cells)}
+            yield selection.with_cells({**selection.cells, **nulls})
 
     def write(self, records: Records) -> None:
         self.out.write(self.apply(records))

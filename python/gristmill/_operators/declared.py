@@ -7,7 +7,7 @@ Error messages read the record from the local variable `record`.
 from __future__ import annotations
 
 from itertools import islice
-from typing import Iterator
+from typing import Iterable, Iterator
 
 from gristmill._calls.function import Function
 from gristmill._codec import arrow, schemas
@@ -17,7 +17,9 @@ from gristmill._codec.rules import Rule
 from gristmill._codec.schemas import Columns
 from gristmill._codec.tables import Whole, fields_of
 from gristmill._operators.base import Operator
+from gristmill._operators.row_loop import add_column
 from gristmill._task.engine import EngineOperator
+from gristmill._task.selections import Selection
 from gristmill._task.views import View
 from gristmill._task.writer import Record, Records, Table
 
@@ -65,10 +67,16 @@ class DeclaredCells(Declared):
     """Follows `with_column`. It gets the same rows as that function, so they may be narrow."""
 
     takes_views = True
+    takes_selections = True
     calls = True
 
     def __init__(self, columns: Columns, rule: Rule | None = None) -> None:
         super().__init__(columns, is_whole_row=False, rule=rule)
+
+    def apply_to_selections(self, selections: Iterable[Selection]) -> Iterable[Selection]:
+        (name,) = self.columns
+        convert_row = self.returns.convert_row
+        return add_column(self, selections, lambda row: convert_row(row)[name], name)
 
 
 class DeclaredBatches(Declared):

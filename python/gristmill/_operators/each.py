@@ -11,17 +11,19 @@ import operator
 import random
 from itertools import chain, compress, count, starmap
 from types import GeneratorType
-from typing import Any, Iterator, Sequence
+from typing import Any, Iterable, Iterator, Sequence
 
 from gristmill._calls.awaiting import READY, awaited
 from gristmill._calls.function import as_pair
 from gristmill._codec.flat_results import COLLECTIONS, RECORD_TYPES, items_of, records_in
 from gristmill._codec.keys import check_order, is_hashable
 from gristmill._operators.base import Beginning, Each, Operator, fields_needed
+from gristmill._operators.row_loop import call_on_rows, filter_rows
 from gristmill._script.subscripts import Proof, proof_of
 from gristmill._script.values import PLAIN
 from gristmill._task.engine import EngineOperator
 from gristmill._task.output import field
+from gristmill._task.selections import Selection
 from gristmill._task.views import View
 from gristmill._task.writer import Record, Records, UserFunction
 
@@ -125,6 +127,10 @@ class Map(Mapping):
 class Filter(RowOperator):
     resizes = True
     may_share_results = False
+    takes_selections = True
+
+    def apply_to_selections(self, selections: Iterable[Selection]) -> Iterable[Selection]:
+        return filter_rows(self, selections, self.function)
 
     def apply(self, records: Records) -> Iterator[Record]:
         function = self.function
@@ -177,6 +183,15 @@ class MapValues(Calling):
 
 
 class Keyed(RowOperator):
+    takes_selections = True
+
+    def apply_to_selections(self, selections: Iterable[Selection]) -> Iterator[Selection]:
+        for selection, keys in call_on_rows(self, selections, self.function, self.settled):
+            yield selection.with_keys(keys)
+
+    def settled(self, key: Any) -> Any:
+        return key
+
     def apply(self, records: Records) -> Iterator[Record]:
         function = self.function
         for record in records:
@@ -222,17 +237,17 @@ class Complete(Each):
                 yield record
 
 
-class SortKeyed(RowOperator):
+class SortKeyed(Keyed):
     sorts = True
+
+    def settled(self, key: Any) -> Any:
+        return key if is_hashable(key) else without_lists(key)
 
     def apply(self, records: Records) -> Iterator[Record]:
         function = self.function
         for record in records:
             key = function(record)
-            if type(key) in PLAIN or is_hashable(key):
-                yield key, record
-            else:
-                yield without_lists(key), record
+            yield key if type(key) in PLAIN else self.settled(key), record
 
 
 def without_lists(key: Any) -> Any:

@@ -5,6 +5,7 @@ They turn records into pairs, and forward tables and views unchanged.
 
 from __future__ import annotations
 
+import re
 from typing import Any, Iterable, Iterator, Sequence
 
 from gristmill._codec.cells import as_numbers, packable, survive_round_trip
@@ -12,17 +13,20 @@ from gristmill._codec.keys import as_tuples, class_with_custom_order, encode_key
 from gristmill._codec.nearest import as_rows
 from gristmill._codec.objects import dump_objects
 from gristmill._codec.tables import as_row, missing_column
-from gristmill._codec.tags import with_tags
+from gristmill._codec.tags import with_tags, with_tags_of_cells
 from gristmill._codec.types import UnsupportedValue
 from gristmill._operators.base import Each
 from gristmill._script.user_warnings import note
 from gristmill._script.values import PLAIN
+from gristmill._task import engine
+from gristmill._task.engine import EngineOperator
 from gristmill._task.frames import Up
 from gristmill._task.views import View
 from gristmill._task.writer import Record, Records, Table
 
 # The ends whose records only later tasks read, or the caller as Python's values.
 WITH_OBJECTS = ("batches", "rows", "side", "keys", "order", "groups", "shuffle", "values")
+SURROGATE = re.compile("[\ud800-\udfff]")
 
 
 class End(Each):
@@ -87,6 +91,16 @@ class End(Each):
         self.out.flush()
         streams.write(Up.VIEW, view.encoded(columns, keys))
 
+    def write_results(self, operators: list[EngineOperator], view: View) -> bool:
+        """Writes what operators of the engine make of a view, unless they or Arrow would not do."""
+        computed = view.computed_columns()
+        if self.columns or not all(map(survive_round_trip, computed.values())):
+            return False
+
+        columns = {**view.columns, **{name: packed_cells(computed[name]) for name in computed}}
+        self.out.flush()
+        return engine.write_results(self.task.streams, operators, view.encoded(columns))
+
     def has_needed_columns(self, names: Iterable[str]) -> bool:
         needed = {*self.columns, *self.keys}
         return needed.issubset(names)
@@ -115,7 +129,7 @@ class End(Each):
             return None
 
         try:
-            return packable(cells)
+            return packed_cells(cells)
         except (UnsupportedValue, RecursionError):
             return None
 
@@ -134,6 +148,17 @@ class End(Each):
         if any(map(class_with_custom_order, keys)):
             return None
         return [encode_key(key, self.sorts) for key in keys]
+
+
+def packed_cells(cells: list[Any]) -> object:
+    """A new column as `output/views.rs` reads it."""
+    if set(map(type, cells)) == {str}:
+        # Marshalling each text would take five times as long.
+        joined = "\0".join(cells)
+        is_valid = joined.isascii() or not SURROGATE.search(joined)
+        if is_valid and joined.count("\0") == len(cells) - 1:
+            return joined
+    return with_tags_of_cells(cells) or packable(cells)
 
 
 class WithKeys(End):

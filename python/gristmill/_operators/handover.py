@@ -13,6 +13,7 @@ from gristmill._calls.function import FLAT
 from gristmill._codec.detached import Copier
 from gristmill._operators.base import Each, Operator
 from gristmill._script.effects import effects_of
+from gristmill._task.output import Rows
 from gristmill._task.views import View
 from gristmill._task.writer import Records, Table, UserFunction, Writer
 
@@ -46,6 +47,14 @@ class Copying(Writer):
 
     def flush(self) -> None:
         self.out.flush()
+
+
+def with_copies(link: Writer) -> Writer:
+    if isinstance(link, Rows):
+        # It copies the cells more quickly, as it packs them.
+        link.holds_records = False
+        return link
+    return Copying(link)
 
 
 def positions_of_copies(operators: Sequence[Operator], out: Writer) -> Iterator[int]:

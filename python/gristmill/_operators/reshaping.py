@@ -21,7 +21,9 @@ from gristmill._codec.tables import Unsettled, fields_of
 from gristmill._codec.types import is_missing, is_record
 from gristmill._codec.values import copies
 from gristmill._operators.base import Operator
-from gristmill._operators.columns import require, with_empty_columns
+from gristmill._operators.columns import Projection, require, with_empty_columns
+from gristmill._operators.ends import End
+from gristmill._operators.views import Open
 from gristmill._script.user_warnings import note
 from gristmill._script.values import IMMUTABLE, shown
 from gristmill._task import engine
@@ -65,6 +67,8 @@ class Reshaping(Operator):
     def write_view(self, view: View) -> None:
         if len(view) == 0:
             view = with_empty_columns(view, self.names)
+        elif self.leave_to_program(view):
+            return
 
         streams = self.task.streams
         original = view.with_objects(streams)
@@ -87,6 +91,25 @@ class Reshaping(Operator):
             self.write_table(batch)
         else:
             self.write_with_objects(batch, objects)
+
+    def leave_to_program(self, view: View) -> bool:
+        """Has the program finish a view, if no function follows. Returns whether it did."""
+        if not view.computed_columns().keys().isdisjoint(self.converted_names()):
+            return False
+
+        operators = [self.in_engine()]
+        link = self.out
+        while isinstance(link, (Open, Projection)):
+            if isinstance(link, Projection):
+                operators.append(link.in_engine())
+            link = link.out
+
+        known = list(filter(None, operators))
+        return isinstance(link, End) and known == operators and link.write_results(known, view)
+
+    def converted_names(self) -> Iterable[str]:
+        """The columns whose new cells need a type that their values would not give them."""
+        return self.declared
 
     def prepared(self, view: View) -> tuple[View, Columns]:
         """The view that becomes a table, and its columns whose types are declared."""
@@ -291,6 +314,9 @@ class CastColumns(Reshaping):
         for name, convert in self.converters.items():
             new_row[name] = convert(row[name])
         return [new_row]
+
+    def converted_names(self) -> Iterable[str]:
+        return [*self.declared, *self.names]
 
     def has_types(self) -> bool:
         return all(column.fields for column in self.columns.values())

@@ -8,10 +8,11 @@ from __future__ import annotations
 
 from typing import Any, Iterable, Iterator
 
-from gristmill._codec.cells import packable, survive_round_trip
+from gristmill._codec.cells import survive_round_trip
 from gristmill._codec.nearest import as_rows
 from gristmill._codec.tables import fields_of, missing_column
 from gristmill._operators.base import Operator
+from gristmill._operators.ends import packed_cells
 from gristmill._task.frames import Up
 from gristmill._task.output import Rows
 from gristmill._task.views import View
@@ -20,6 +21,7 @@ from gristmill._task.writer import Record, Records, Table
 
 class Cells(Rows):
     refusal = "totals cannot take"
+    holds_records = False
 
 
 class Totals(Operator):
@@ -35,7 +37,7 @@ class Totals(Operator):
         self.required = [name for name in self.reads if name not in totals["optional"]]
 
     def begin(self) -> None:
-        self.cells = Cells(self.task.streams, has_types=False)
+        self.cells = Cells(self.task.streams, self.task.position, has_types=False)
 
     def write(self, records: Records) -> None:
         self.cells.write(self.pairs_of(records))
@@ -81,7 +83,10 @@ class Totals(Operator):
         if not all(map(survive_round_trip, computed.values())):
             return self.write(view.records(streams))
 
-        columns = {**view.columns, **{name: packable(cells) for name, cells in computed.items()}}
+        columns = {
+            **view.columns,
+            **{name: packed_cells(cells) for name, cells in computed.items()},
+        }
         self.cells.flush()
         streams.write(Up.VIEW, view.encoded(columns, keys=None))
 

@@ -29,7 +29,8 @@ def may_cost(function: Function | None) -> bool:
     if not function:
         return False
     is_saved_on_purpose = function.version is not None or bool(function.depends_on)
-    return function.needs_actors or bool(function.retries) or function.skips or is_saved_on_purpose
+    may_fail = bool(function.retries) or function.skips
+    return function.needs_actors or bool(function.arguments) or may_fail or is_saved_on_purpose
 
 
 def voluntary_switches() -> int:

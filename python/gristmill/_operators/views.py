@@ -2,9 +2,9 @@
 their types.
 
 `with_views` puts an `Open` before each run of such operators. If the run has functions, `Open`
-feeds them rows, and a `Close` after them rebuilds a view from the rows that arrive. Records that
-come from no table pass through both unchanged. A run may also end in a map that provably reads only
-some columns. A `Release` then follows that map.
+feeds them selections, or rows if these must be timed, sent or saved. A `Close` after them rebuilds
+a view from what arrives. Records that come from no table pass through both unchanged. A run may
+also end in a map that provably reads only some columns. A `Release` then follows that map.
 """
 
 from __future__ import annotations
@@ -12,19 +12,26 @@ from __future__ import annotations
 import functools
 import traceback
 import typing
-from collections import deque
+from collections import defaultdict, deque
 from itertools import islice, takewhile
-from typing import Any, Iterable, Iterator, Sequence
+from operator import itemgetter
+from typing import Any, Iterable, Iterator, Mapping, Sequence
 
-from gristmill._codec.cells import are_same, estimated_bytes
+from gristmill._codec.cells import SMALL, are_same, estimated_bytes, estimated_total
+from gristmill._codec.columns import next_rows, rows_per_list
 from gristmill._codec.detached import detached
 from gristmill._operators.base import Beginning, Operator
 from gristmill._operators.ends import WithKeys
+from gristmill._operators.handover import functions_of
+from gristmill._operators.row_loop import MAX_COLUMNS
+from gristmill._script.effects import effects_of
 from gristmill._script.failures import Forwarded, UserError
 from gristmill._script.values import IMMUTABLE
 from gristmill._task import raised
 from gristmill._task.position import Cursor
+from gristmill._task.selections import Selection
 from gristmill._task.task import Limit
+from gristmill._task.tracebacks import unwrapped
 from gristmill._task.views import Columns, Row, Source, View
 from gristmill._task.writer import Record, Records, Table
 
@@ -35,6 +42,10 @@ MAX_OPEN_BYTES = 64 << 20
 VIEW_BYTES = 2 << 20
 # Each view of a streaming task may have an eighth more rows than the one before.
 GROWTH_DIVISOR = 8
+# The rows of a selection.
+SELECTED_ROWS = 2048
+# The rows that are fed at first if a window takes no selection. It may only want to time them.
+MIN_ROWS = 16
 
 
 def columns_read(run: Sequence[Operator], is_cautious: bool) -> list[str] | None:
@@ -165,6 +176,19 @@ class Open(Beginning):
             self.task.openings.append(self)
             self.check_reads()
 
+            take_selections = all(operator.takes_selections for operator in self.operators)
+            self.may_select = take_selections and close.are_read_only
+            if close.are_read_only and not isinstance(close, Release):
+                self.check_effects(self.cursor)
+
+    def check_effects(self, cursor: Cursor) -> None:
+        functions = [function for link in self.operators for function in functions_of(link)]
+        cursor.may_change = any(effects_of(function).changes for function in functions)
+
+        # A selection goes through one function after the other, which they might then notice.
+        if cursor.may_change and len(functions) > 1:
+            self.may_select = False
+
     def check_reads(self) -> None:
         """The caller has chosen the columns, but a module's constants may differ here."""
         if self.reads is None:
@@ -207,13 +231,12 @@ class Open(Beginning):
         self.close.opened.append(View(source, (), columns))
         cursor.source = source
         cursor.count = 0
-        for rows in source.lists(self.reads):
-            cursor.count += len(rows)
-            if isinstance(source.reference, int):
-                cursor.remaining = self.task.position.track(rows)
-            else:
-                cursor.remaining = iter(rows)
-            self.out.write(cursor.remaining)
+        cursor.position = self.task.position if isinstance(source.reference, int) else None
+        if source.is_json:
+            for rows in source.lists():
+                self.out.write(cursor.track(rows))
+        else:
+            self.feed_table(source, cursor)
 
         cursor.source = None
         open_bytes = sum(opened.source.size for opened in self.close.opened)
@@ -223,6 +246,32 @@ class Open(Beginning):
 
         if all(window.is_idle() for window in cursor.windows):
             self.close.finish_before(source=None)
+
+    def feed_table(self, source: Source, cursor: Cursor) -> None:
+        decoded = source.columns(self.reads)
+        may_change_cells = cursor.may_change and any(map(has_mutable_cells, decoded.values()))
+        source.is_read_only = self.close.are_read_only and not may_change_cells
+        may_select = self.may_select and source.is_read_only and len(decoded) <= MAX_COLUMNS
+
+        columns = {name: iter(cells) for name, cells in decoded.items()}
+        max_rows = rows_per_list(len(columns))
+        row_count = MIN_ROWS if may_select else max_rows
+        while cursor.count < source.length:
+            unread = range(cursor.count, source.length)
+            if may_select and all(window.takes_selection() for window in cursor.windows):
+                self.feed_selection(columns, unread[:SELECTED_ROWS], cursor)
+                row_count = MIN_ROWS
+            else:
+                rows = next_rows(columns, min(row_count, len(unread)))
+                self.out.write(cursor.track(rows))
+                row_count = min(2 * row_count, max_rows)
+
+    def feed_selection(
+        self, columns: Mapping[str, Iterator[Any]], numbers: range, cursor: Cursor
+    ) -> None:
+        cells = {name: list(islice(cells, len(numbers))) for name, cells in columns.items()}
+        cursor.move_to(numbers[-1])
+        self.out.write_selection(Selection(numbers, cells))
 
     def columns_before(self, operator: object, source: Source) -> Columns:
         """The columns of the rows that `operator` receives.
@@ -272,7 +321,7 @@ class Open(Beginning):
         if self.reads is None:
             return
 
-        operator, record = self.failed_record(error)
+        operator, record = self.failed_record(unwrapped(error))
         whole_row = self.whole_row(operator, record)
         if whole_row is record:
             return
@@ -287,7 +336,7 @@ class Open(Beginning):
         frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
         for frame in reversed(frames):
             variables = frame.f_locals
-            operator = self.operator_of(variables.get("self"))
+            operator = self.operator_of(variables.get("self", variables.get("operator")))
             if operator and "record" in variables:
                 return operator, variables["record"]
             if operator and isinstance(error, Forwarded):
@@ -301,6 +350,10 @@ class Open(Beginning):
         return None
 
 
+def has_mutable_cells(column: Iterable[Any]) -> bool:
+    return type(column) is list and not IMMUTABLE.issuperset(map(type, column))
+
+
 class Close(Operator):
     def __init__(self, are_read_only: bool, is_keyed: bool) -> None:
         """`are_read_only` means that the functions provably only read fields.
@@ -312,11 +365,13 @@ class Close(Operator):
 
         # Tables whose rows may still arrive, each with the columns expected in those rows.
         self.opened: deque[View] = deque()
-        # Buffered records of the first open table, their row numbers in it, and the bytes of their
-        # new cells.
-        self.records: list[Record] = []
+        # The buffered rows of the first open table: their numbers, and the bytes of new cells.
         self.numbers: list[int] = []
         self.bytes = 0
+        # The last of these rows are `records`. The earlier ones have only their new cells and keys.
+        self.records: list[Record] = []
+        self.cells: dict[str, list[Any]] = defaultdict(list)
+        self.keys: list[Any] = []
         self.has_sent = False
 
     def begin(self) -> None:
@@ -359,24 +414,78 @@ class Close(Operator):
                 row = record[1] if self.is_keyed else record
                 self.keep(row, new_columns)
 
-            if self.max_rows and len(self.records) >= self.max_rows:
-                self.send_if_due(record[1] if self.is_keyed else record, new_columns)
+            if self.limit and self.records:
+                self.send_if_due(self.limit, record[1] if self.is_keyed else record, new_columns)
+            elif self.max_rows:
+                self.send_if_long()
 
-    def send_if_due(self, last_row: Row, new_columns: list[str]) -> None:
-        if not self.limit:
+    def write_selection(self, selection: Selection) -> None:
+        """Sends the same views as `write` does for these rows."""
+        assert self.cursor
+        self.finish_before(self.cursor.source)
+        self.reduce_records()
+        new_cells = {name: selection.cells[name] for name in self.opened[0].computed_columns()}
+
+        size = 0
+        for name, cells in new_cells.items():
+            kinds = set(map(type, cells))
+            size += estimated_total(cells, kinds)
+            if not kinds <= IMMUTABLE and not self.cursor.may_change:
+                new_cells[name] = list(map(detached, cells))
+
+        self.add(Selection(selection.numbers, new_cells, selection.keys), size)
+
+    def add(self, selection: Selection, size: int) -> None:
+        """Buffers a selection of new cells, which have `size` bytes."""
+        is_long = 0 < self.max_rows < len(self.numbers) + len(selection)
+        if len(selection) > 1 and (is_long or self.bytes + size > VIEW_BYTES):
+            # Halve it to find the row at which the view ends.
+            middle = len(selection) // 2
+            front = selection.between(0, middle)
+            front_size = sum(sum(map(estimated_bytes, cells)) for cells in front.cells.values())
+            self.add(front, front_size)
+            return self.add(selection.between(middle, len(selection)), size - front_size)
+
+        self.numbers += selection.numbers
+        self.keys += selection.keys
+        for name, cells in selection.cells.items():
+            self.cells[name] += cells
+
+        self.bytes += size
+        if self.bytes > VIEW_BYTES:
+            self.send()
+        self.send_if_long()
+
+    def reduce_records(self) -> None:
+        """Keeps only the new cells and the keys of the buffered records."""
+        rows = self.records
+        self.records = []
+        if self.is_keyed:
+            self.keys += map(itemgetter(0), rows)
+            rows = list(map(itemgetter(1), rows))
+        for name in self.opened[0].computed_columns():
+            self.cells[name] += map(itemgetter(name), rows)
+
+    def send_if_long(self) -> None:
+        if 0 < self.max_rows <= len(self.numbers):
             self.max_rows += 1 + self.max_rows // GROWTH_DIVISOR
-            return self.send()
+            self.send()
 
+    def send_if_due(self, limit: Limit, last_row: Row, new_columns: list[str]) -> None:
         # Nulls alone would not show the type of a column.
         has_values = all(last_row.get(name) is not None for name in new_columns)
-        if has_values and len(self.records) >= self.limit.remaining:
+        if has_values and len(self.records) >= limit.remaining:
             self.send()
-        self.limit.held = len(self.records)
+        limit.held = len(self.records)
 
     def keep(self, row: Row, names: list[str]) -> None:
         """Copies new cells, because a function may use the same object for its next result."""
         for name in names:
             cell = row.get(name)
+            if type(cell) is str:
+                self.bytes += SMALL + len(cell)
+                continue
+
             if type(cell) not in IMMUTABLE:
                 row[name] = detached(cell)
             self.bytes += estimated_bytes(cell)
@@ -397,18 +506,33 @@ class Close(Operator):
                 self.out.write_view(View(view.source, (), view.columns, keys))
 
     def send(self) -> None:
-        if not self.records:
+        if not self.numbers:
             return
 
-        records = self.records
         numbers = self.numbers
-        view = self.opened[0]
-        self.records = []
         self.numbers = []
         self.bytes = 0
         self.has_sent = True
         if self.limit:
             self.limit.held = 0
+
+        view = self.opened[0]
+        if view.source.is_read_only:
+            self.send_cells(view, numbers)
+        else:
+            self.send_records(view, numbers)
+
+    def send_cells(self, view: View, numbers: list[int]) -> None:
+        self.reduce_records()
+        columns = {**view.columns, **self.cells}
+        keys = self.keys if self.is_keyed else None
+        self.cells = defaultdict(list)
+        self.keys = []
+        self.out.write_view(View(view.source, numbers, columns, keys))
+
+    def send_records(self, view: View, numbers: list[int]) -> None:
+        records = self.records
+        self.records = []
 
         keys = None
         rows = records

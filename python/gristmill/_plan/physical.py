@@ -57,6 +57,7 @@ class Route(TypedDict, total=False):
     batch_rows: int
     keeps_empty: bool
     may_need_actors: bool
+    has_classes: bool
     descends: bool | list[bool] | None
     needed: object
     doubted_columns: list[str]

@@ -503,7 +503,8 @@ class Planner:
             # A function with a `concurrency` gets no helpers, because the limit would not apply to
             # their calls. Nor does one with `close`, because no task would wait for their `close`.
             names = []
-            if function.needs_actors and not (function.concurrency or function.closes):
+            has_actors = function.needs_actors or function.arguments
+            if has_actors and not (function.concurrency or function.closes):
                 for name, chain in self.chains.items():
                     if any(operator.function_with_options is function for operator in chain):
                         names.append(name)

@@ -60,6 +60,8 @@ def route_of(chain: Sequence[Operator]) -> physical.Route:
         function = operator.function_with_options
         if function and not function.needs_actors:
             route["may_need_actors"] = True
+            if function.arguments:
+                route["has_classes"] = True
 
     if len(chain) < 2:
         return route

@@ -119,6 +119,20 @@ def using(scope: Scope) -> Iterator[None]:
         running = before
 
 
+@contextlib.contextmanager
+def building() -> Iterator[None]:
+    """For a constructor that runs within a task. What it counts or opens belongs to no call."""
+    global running, is_building
+    before = running
+    running = None
+    is_building = True
+    try:
+        yield
+    finally:
+        running = before
+        is_building = False
+
+
 class Interpreter(NamedTuple):
     number: int
     """Zero-based index among the interpreters that run the same function on this machine."""
@@ -129,6 +143,7 @@ class Interpreter(NamedTuple):
 
 
 current_interpreter = Interpreter(number=0, interpreters=1, threads=os.cpu_count() or 1)
+is_building = False
 
 
 def interpreter() -> Interpreter:
@@ -142,14 +157,11 @@ def interpreter() -> Interpreter:
         >>> gm.from_list([1]).map(lambda _: gm.interpreter().number, interpreters=1).collect()
         [0]
     """
-    if not process.is_supervised or not running:
+    is_task = is_building or (running is not None and running.show is not None)
+    if not process.is_supervised or not is_task:
         return current_interpreter
 
-    is_task = running.show is not None
-    if not is_task:
-        return current_interpreter
-
-    if running.may_need_actors:
+    if not running or running.may_need_actors:
         raise Restart(
             "actors", "a function called interpreter(); add interpreters=... to its method"
         )

@@ -1,4 +1,4 @@
-"""Has the program apply one of the operators of engine/src/operators to a table."""
+"""Has the program apply the operators of engine/src/operators to a table or a view."""
 
 from __future__ import annotations
 
@@ -7,15 +7,15 @@ from typing import TYPE_CHECKING, Any, Dict, Iterator
 
 from gristmill._codec import arrow
 from gristmill._task.frames import Up
-from gristmill._task.streams import Streams, as_json
+from gristmill._task.streams import Bytes, Streams, as_json
 
 if TYPE_CHECKING:
     import pyarrow as pa
 
 # The JSON of `Operator` in engine/src/operators/mod.rs.
 EngineOperator = Dict[str, Any]
-# The first row of the result that is wanted, and the length of the operator.
-HEAD = struct.Struct("<QI")
+# The length of an operation's JSON.
+LENGTH = struct.Struct("<I")
 
 
 class Declined(Exception):
@@ -31,13 +31,12 @@ def apply(
     Raises:
         Declined: The operator cannot handle a column or a cell of the table.
     """
-    description = as_json(operator)
     for stream in arrow.streams_of(batch):
         start = 0
         is_last = False
         while not is_last:
-            head = HEAD.pack(start, len(description))
-            answer = streams.ask(Up.OPERATE, head, description, memoryview(stream))
+            operation = {"piece": {"operator": operator, "start": start}}
+            answer = ask(streams, operation, memoryview(stream))
             if not answer:
                 raise Declined
 
@@ -45,3 +44,14 @@ def apply(
             start += len(result)
             is_last = bool(answer[-1])
             yield result
+
+
+def write_results(streams: Streams, operators: list[EngineOperator], view: bytes) -> bool:
+    """Has the program write what the operators make of a view. Returns False if one declines."""
+    return bool(ask(streams, {"output": {"operators": operators}}, view))
+
+
+def ask(streams: Streams, operation: object, rows: Bytes) -> bytes:
+    """`operation` is an `Operation` of runners/src/python/input/router.rs."""
+    description = as_json(operation)
+    return streams.ask(Up.OPERATE, LENGTH.pack(len(description)), description, rows)

@@ -17,6 +17,7 @@ from typing import Any, Dict, Iterable, Iterator, Mapping, NamedTuple, Sequence,
 from gristmill._codec.batches import Empty
 from gristmill._codec.tables import FailedRow, Unsettled, Whole
 from gristmill._task import profile
+from gristmill._task.selections import Selection
 from gristmill._task.tracebacks import is_package_file, reason_of, unwrapped
 from gristmill._task.writer import Record, Records, UserFunction, Writer
 
@@ -111,6 +112,9 @@ class Count:
     def rows(self) -> int:
         return self.items
 
+    def add(self, count: int) -> None:
+        self.state = self.items + count, iter(())
+
     def counting(self, records: Records) -> Iterator[Record]:
         records = iter(records)
         if type(records) is LIST_ITERATOR:
@@ -186,6 +190,10 @@ class Counted(Writer):
 
     def write(self, records: Records) -> None:
         self.out.write(self.count.counting(records))
+
+    def write_selection(self, selection: Selection) -> None:
+        self.count.add(len(selection))
+        self.out.write_selection(selection)
 
     def end_input_frame(self, length: int) -> None:
         self.out.end_input_frame(length)

@@ -8,10 +8,11 @@ import contextlib
 import marshal
 import re
 from datetime import date, time
+from itertools import chain
 from time import perf_counter
 from typing import Any, Iterable, Iterator
 
-from gristmill._codec import arrow, libraries
+from gristmill._codec import libraries
 from gristmill._codec.cells import (
     JSON,
     as_array,
@@ -24,7 +25,7 @@ from gristmill._codec.cells import (
 from gristmill._codec.keys import encode_key, is_hashable
 from gristmill._codec.large_group import LargeGroup
 from gristmill._codec.tables import Whole, rows_of
-from gristmill._codec.tags import with_tagged_dates, with_tags
+from gristmill._codec.tags import with_tagged_dates, with_tags, with_tags_of_cells
 from gristmill._codec.types import (
     UnsupportedValue,
     as_json,
@@ -38,8 +39,10 @@ from gristmill._script.user_warnings import note
 from gristmill._script.values import IMMUTABLE, PLAIN, shown
 from gristmill._task.frames import MARSHAL_VERSION, Up
 from gristmill._task.pairs import checked_pair
+from gristmill._task.position import Position
+from gristmill._task.received import NO_HELD_COLUMNS, Received, payloads_of
 from gristmill._task.streams import Bytes, Streams
-from gristmill._task.views import encoded
+from gristmill._task.views import Row, encoded
 from gristmill._task.writer import Table, Writer
 
 # Target bytes of a frame, and maximum number of keys and values per frame. Both keep a frame's
@@ -53,6 +56,9 @@ MAX_COLUMN_BYTES = 8 * FRAME_BYTES
 FLUSH_INTERVAL = 0.01
 # Maximum rows packed together. The limit is low because rows may be large.
 MAX_PACKED_ROWS = 32
+# Fewer rows than this are quicker to convert one by one, and more would not stay in the CPU cache.
+MIN_HELD_ROWS = 4
+MAX_HELD_ROWS = 256
 # Types that a frame holds without conversion.
 UNCHANGED = PLAIN - {bytes}
 # Cells that may stay in a buffer as they are: they cannot change, and all of them can be written.
@@ -76,18 +82,22 @@ class Output(Writer):
     n = 0
     # Whether keys are only sorted, and never compared for equality.
     sorts = False
+    # Set while the task processes a batch that the program holds.
+    received: Received | None = None
 
     def __init__(self, streams: Streams) -> None:
         self.streams = streams
 
     def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
-        for stream in arrow.streams_of(batch):
-            self.write_stream(stream)
+        self.flush()
+        payloads = self.received.payloads_of(batch) if self.received else payloads_of(batch)
+        for head, stream in payloads:
+            self.streams.write(Up.BATCH, head, stream)
 
     def write_stream(self, stream: Bytes) -> None:
         """Flushes pending output, then sends a batch in Arrow's IPC format."""
         self.flush()
-        self.streams.write(Up.BATCH, stream)
+        self.streams.write(Up.BATCH, NO_HELD_COLUMNS, stream)
 
     def end_files(self, count: int) -> None:
         self.flush()
@@ -232,16 +242,25 @@ def with_string_keys(value: Any) -> Any:
 class Rows(Output):
     """Writes each pair as a row.
 
-    Cells are copied immediately, because a function may mutate a record after yielding it.
+    Rows with lists or other mutable cells are held, and converted column by column. If a function
+    may change a record after it has yielded it, they are converted at once instead.
     """
 
-    def __init__(self, streams: Streams, has_types: bool) -> None:
+    holds_records = True
+
+    def __init__(self, streams: Streams, position: Position, has_types: bool) -> None:
         """With `has_types`, rows that contain arrays are sent as columns, which preserves their
         dtypes.
         """
         super().__init__(streams)
         self.packed = bytearray()
         self.has_types = has_types
+
+        # The rows that are held, which all have `names`, and the offset of each in the input.
+        self.position = position
+        self.held: list[Row] = []
+        self.offsets: list[int] = []
+        self.max_held = MIN_HELD_ROWS
 
         # Buffered columns of rows with arrays, and their estimated bytes.
         self.columns: dict[str, list[Any]] = {}
@@ -277,17 +296,57 @@ class Rows(Output):
                     self.latest_names = names
 
             if not has_same_columns:
+                self.pack_held()
                 self.add(key, row)
+            elif self.held:
+                self.hold(row)
             elif not self.needs_tags and are_plain(map(type, row.values())):
                 cells += row.values()
             elif can_wait(map(type, row.values())):
                 cells += row.values()
                 self.needs_tags = True
+            elif self.holds_records:
+                self.hold(row)
             else:
                 self.add(key, row)
 
-            if len(cells) >= self.max_cells:
+            if cells and len(cells) >= self.max_cells:
                 self.pack()
+
+    def hold(self, row: Row) -> None:
+        self.held.append(row)
+        self.offsets.append(self.position.offset())
+        if len(self.held) >= self.max_held:
+            self.pack_held()
+
+    def pack_held(self) -> None:
+        if not self.held or not self.names:
+            return
+
+        rows = self.held
+        offsets = self.offsets
+        self.held = []
+        self.offsets = []
+        self.pack()
+
+        width = len(self.names)
+        cells = tagged_cells(rows, width) if len(rows) >= MIN_HELD_ROWS else None
+        if cells is None:
+            self.max_held = MIN_HELD_ROWS
+            return self.add_each(rows, offsets)
+
+        run = marshal.dumps((self.names, len(rows), cells), MARSHAL_VERSION)
+        rows_per_frame = len(rows) * FRAME_BYTES // len(run)
+        self.max_held = max(1, min(2 * len(rows), rows_per_frame, MAX_HELD_ROWS))
+        self.append(run, width, len(rows))
+
+    def add_each(self, rows: list[Row], offsets: list[int]) -> None:
+        for row, offset in zip(rows, offsets):
+            try:
+                self.add(None, row)
+            except UserError:
+                self.position.piece_position = (offset, self.position.progress())
+                raise
 
     def add(self, key: Any, value: Any) -> None:
         if self.needs_tags:
@@ -426,13 +485,17 @@ class Rows(Output):
         self.n += 1
         self.cells.clear()
         if len(self.packed) > FRAME_BYTES:
-            self.flush()
+            self.send_packed()
 
-    def flush(self) -> None:
-        self.pack()
+    def send_packed(self) -> None:
         if self.packed:
             self.streams.write(Up.ROWS, self.packed)
             self.packed.clear()
+
+    def flush(self) -> None:
+        self.pack_held()
+        self.pack()
+        self.send_packed()
 
         if self.columns:
             columns = self.columns
@@ -442,6 +505,19 @@ class Rows(Output):
             length = len(first_column)
             typed_columns = {name: encoded_column(cells) for name, cells in columns.items()}
             self.streams.write(Up.VIEW, encoded(length, typed_columns))
+
+
+def tagged_cells(rows: list[Row], width: int) -> list[Any] | None:
+    """The cells of rows with the same names. None if some must go through `packable`."""
+    cells = list(chain.from_iterable(map(dict.values, rows)))
+    for index in range(width):
+        column = cells[index::width]
+        tagged = with_tags_of_cells(column)
+        if tagged is None:
+            return None
+        if tagged is not column:
+            cells[index::width] = tagged
+    return cells
 
 
 def tag_column(cells: list[Any], index: int, width: int) -> bool:

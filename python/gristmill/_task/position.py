@@ -31,6 +31,9 @@ class Deferring(Protocol):
     def oldest(self) -> Progress | None:
         """The task's progress at the oldest record that has no result yet."""
 
+    def takes_selection(self) -> bool:
+        """Whether its next calls are quick, and need neither another interpreter nor saving."""
+
     def needs_whole_rows(self) -> bool:
         """Whether it cannot find its saved calls by narrow rows."""
 
@@ -41,7 +44,7 @@ class Deferring(Protocol):
 class Cursor:
     """Tracks which table row the operators between an `Open` and a `Close` are processing.
 
-    They forward one row at a time.
+    They forward one row at a time, or a selection.
     """
 
     def __init__(self, close: Writer) -> None:
@@ -51,6 +54,8 @@ class Cursor:
 
         # Whether the rows have only the columns that functions read.
         self.is_narrow = False
+        # Whether a function may change an object in place, such as a cell that it has returned.
+        self.may_change = True
         # Given an operator and its current record, returns that record with all of its columns.
         self.whole_row: Callable[[object, Record], Record] = lambda _, record: record
         # The table that `Open` is writing. `remaining`, `count` and `piece_position` track the
@@ -59,6 +64,27 @@ class Cursor:
         self.remaining: Iterator[Record] = iter(())
         self.count = 0
         self.piece_position: Place | None = None
+        # The task's position, if that table is the task's current frame.
+        self.position: Position | None = None
+
+    def track(self, rows: Sequence[Record]) -> Iterator[Record]:
+        """Returns an iterator over the table's next rows. Advancing it advances the cursor."""
+        self.count += len(rows)
+        self.remaining = self.position.track(rows) if self.position else iter(rows)
+        return self.remaining
+
+    def show_progress(self, remaining: Iterator[Record]) -> None:
+        """Lets heartbeats see the progress of a function within a selection."""
+        if self.position:
+            self.position.remaining = remaining
+
+    def move_to(self, number: int) -> None:
+        """Makes this row of the table the current one."""
+        self.count = number + 1
+        self.remaining = iter(())
+        if self.position:
+            self.position.count = self.count
+            self.position.remaining = self.remaining
 
     def place(self) -> Place:
         if self.piece_position:

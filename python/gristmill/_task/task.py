@@ -57,6 +57,10 @@ class Description(NamedTuple):
     # Whether the task may use helpers, and whether all functions with options run in actors.
     shares: bool
     isolates: bool
+    # Whether it calls classes in its own interpreter, unless their options need actors.
+    builds_instances: bool
+    # Whether the program holds each batch until the task has processed it.
+    holds_batches: bool
     # Whether its records are open files, which cannot be sent to an actor.
     opens_files: bool
     # Whether its output is streamed to the calling program. The task then cannot restart.

@@ -26,8 +26,8 @@ from typing import (
 )
 
 from gristmill._codec import arrow, schemas
-from gristmill._codec.columns import columns_in, lists_of_rows, pickled_lists
-from gristmill._codec.nearest import as_lists, as_rows
+from gristmill._codec.columns import columns_in, pickled_lists, rows_in_lists
+from gristmill._codec.nearest import as_lists
 from gristmill._task.frames import MARSHAL_VERSION, Up
 from gristmill._task.streams import Streams
 
@@ -71,6 +71,8 @@ class Source:
         # The cells of the columns for which its Arrow stream has only placeholders.
         self.cells: dict[str, list[Any]] = {}
         self.fetched_rows: list[Row] | None = None
+        # Whether the current functions can change neither its rows nor their cells.
+        self.is_read_only = False
 
     @classmethod
     def from_frame(cls, number: int, frame: memoryview) -> Source:
@@ -103,19 +105,20 @@ class Source:
 
     def lists(self, reads: Sequence[str] | None = None) -> Iterable[list[Row]]:
         """Decodes the content into new rows. They have at least the columns in `reads`."""
+        if self.is_json:
+            return pickled_lists(self.content)
+        return rows_in_lists(self.columns(reads), self.length)
+
+    def columns(self, reads: Sequence[str] | None = None) -> dict[str, Iterable[Any]]:
+        """Decodes the content of a table into new cells, at least for the columns in `reads`."""
         if not self.is_arrow:
-            return pickled_lists(self.content) if self.is_json else lists_of_rows(self.content)
+            return columns_in(self.content)
 
         batch = self.batch()
         if reads is not None:
             indexes = [n for n, name in enumerate(batch.schema.names) if name in reads]
             batch = batch.select(indexes)
-
-        rows = as_rows(batch) if batch.num_columns else [{} for _ in range(self.length)]
-        for name, cells in self.cells.items():
-            for row, cell in zip(rows, cells):
-                row[name] = cell
-        return [rows]
+        return {**dict(zip(batch.schema.names, as_lists(batch))), **self.cells}
 
     def fetch_all_columns(self, streams: Streams) -> None:
         """Replaces the content by one that has all columns."""
@@ -157,8 +160,7 @@ class Source:
             batch = self.batch()
             return dict(zip(batch.schema.names, as_lists(batch)))
 
-        names, columns = columns_in(self.content)
-        return {name: list(column) for name, column in zip(names, columns)}
+        return {name: list(column) for name, column in columns_in(self.content).items()}
 
 
 def encoded(

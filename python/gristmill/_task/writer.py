@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Callable, Iterable, Mapping
 
 if TYPE_CHECKING:
+    from gristmill._task.selections import Selection
     from gristmill._task.views import View
 
 # Types of user values: a record, several records, a pyarrow batch, and a function.
@@ -44,6 +45,10 @@ class Writer:
         raise NotImplementedError
 
     def write_view(self, view: View) -> None:
+        raise NotImplementedError
+
+    def write_selection(self, selection: Selection) -> None:
+        """Only the links between an `Open` and its `Close` get selections."""
         raise NotImplementedError
 
     def arranged(self, columns: Mapping[str, Any], is_strict: bool) -> dict[str, Any]:

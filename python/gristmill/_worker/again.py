@@ -12,6 +12,7 @@ import sys
 from gristmill._codec import arrow, tags
 from gristmill._codec.keys import restored
 from gristmill._task.frames import Up
+from gristmill._task.received import NO_HELD_COLUMNS
 from gristmill._task.streams import Bytes, Streams
 
 # Bytes of the part's number, which precedes the groups in a frame.
@@ -47,7 +48,7 @@ def text_of(kind: Up, content: bytes) -> str:
     if kind is Up.ROWS:
         return text_of_rows(content)
     if kind is Up.BATCH:
-        rows = arrow.parsed(content).to_pylist()
+        rows = arrow.parsed(content[len(NO_HELD_COLUMNS) :]).to_pylist()
         return "".join(f"{row!r}\n" for row in rows)
     return ""
 

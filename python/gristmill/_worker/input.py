@@ -26,6 +26,7 @@ from gristmill._script.failures import Failure, Restart, UserError
 from gristmill._task import figures, profile
 from gristmill._task.frames import HEAD, MARSHAL_VERSION, TICKET, Down, Up
 from gristmill._task.output import Delivered, Lines, Output, Pairs, Rows
+from gristmill._task.received import Received
 from gristmill._task.shuffle import Shuffle
 from gristmill._task.streams import Closed, Streams, as_json
 from gristmill._task.task import Description, LimitReached, Task, TooManySkipped
@@ -101,7 +102,7 @@ class Input:
         # The bytes of all frames so far, including their headers and the `TASK` frame. The program
         # counts the bytes that it sends in the same way, to compute the task's progress.
         self.received_bytes = 0
-        # The number of `VIEW` frames received so far.
+        # The number of frames so far whose batches the program holds.
         self.view_count = 0
         # The rows of the next batch before which `KEY_MARK` belongs.
         self.marked_rows: Sequence[int] = ()
@@ -121,7 +122,8 @@ class Input:
         if description.rows:
             operators = work.chain.operators
             keeps_rows = bool(operators) and operators[-1].keeps_rows
-            return Rows(self.streams, has_types=self.is_dataset and not keeps_rows)
+            has_types = self.is_dataset and not keeps_rows
+            return Rows(self.streams, self.position, has_types)
         if description.pairs:
             return Pairs(self.streams)
         return Lines(self.streams)
@@ -131,7 +133,7 @@ class Input:
             raise ValueError(f"a task cannot take a frame of the kind {kind.name}")
 
         self.received_bytes += HEAD.size + len(payload)
-        if kind is Down.VIEW:
+        if kind is Down.VIEW or (kind is Down.BATCH and self.description.holds_batches):
             self.view_count += 1
         if self.is_stopped:
             return
@@ -268,10 +270,15 @@ class Input:
 
     def batch(self, data: bytes) -> None:
         batch = arrow.parsed(self.content_of(data))
-        if self.chain.takes_tables or self.first_operator.takes_tables:
+        if not (self.chain.takes_tables or self.first_operator.takes_tables):
+            return self.write([as_rows(batch)])
+
+        if self.description.holds_batches:
+            self.output.received = Received(self.view_count - 1, batch)
+        try:
             self.write([batch])
-        else:
-            self.write([as_rows(batch)])
+        finally:
+            self.output.received = None
 
     def marks(self, data: bytes) -> None:
         self.marked_rows = memoryview(data).cast("I")

@@ -1,5 +1,5 @@
-"""The plan of a Dataset, which takes the place of a job file. It consists of operators, referred to
-by their `names`, and user functions.
+"""The plan of a Dataset, which takes the place of a job file. It consists of operators and user
+functions.
 
 A plan file holds three pickles. The first is a pair that begins with the `header`, and all
 releases can read it. The second has the fields of `Caller`. The third has the fields of `Plan`,
@@ -19,6 +19,7 @@ from typing import IO, TYPE_CHECKING, Any, Iterable, Iterator, Mapping, NamedTup
 
 from gristmill._calls.actors import ActorConfig
 from gristmill._calls.function import Function
+from gristmill._calls.instances import Instances
 from gristmill._calls.saved import Policy
 from gristmill._calls.watch import Watched
 from gristmill._checkpoint import observing
@@ -38,15 +39,14 @@ from gristmill._script.failures import UserError
 from gristmill._script.modules import loaded_user_modules
 from gristmill._task import source_lines
 from gristmill._task.task import Description
-from gristmill._worker.names import NAMES
 
 if TYPE_CHECKING:
     from gristmill._calls.actor import Actor
     from gristmill._checkpoint.observer import Given
 
 # Workers run only plans of their own version. Increment it in each release that changes what a plan
-# holds or means, here and in runners/src/python/plan/mod.rs.
-VERSION = 16
+# holds or means, or moves a class that it names, here and in runners/src/python/plan/mod.rs.
+VERSION = 17
 # Environment variables that the program sets, and that the caller's environment must not override.
 PROGRAM_VARIABLES = ("OMP_NUM_THREADS", "PYTHONHASHSEED")
 MIN_RECURSION_LIMIT = 1000
@@ -121,12 +121,9 @@ class Plan:
         self.identities = identities or {}
         self.imports = imports or {}
         self.policy = Policy(retries_failed)
+        watches = Watched(**watched or {})
         self.actor_config = ActorConfig(
-            functions,
-            seeds,
-            local_actors,
-            instances or {},
-            Watched(**watched or {}),
+            functions, seeds, local_actors, instances or {}, watches, Instances(watches)
         )
 
     def functions(self) -> Iterator[Given]:
@@ -191,16 +188,6 @@ class Unpickler(pickle.Unpickler):
         super().__init__(file)
         self.folder = folder
         self.large_values: dict[str, object] = {}
-
-    def find_class(self, module: str, name: str) -> Any:
-        package = sys.modules["gristmill"]
-        package_name, _, _ = module.partition(".")
-        if package_name == "gristmill":
-            if name in NAMES:
-                return NAMES[name]
-            if name in package.__all__:
-                return getattr(package, name)
-        return super().find_class(module, name)
 
     def persistent_load(self, name: str) -> object:
         # Cache large values only within one plan, because the functions of an earlier plan may have

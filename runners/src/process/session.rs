@@ -217,12 +217,10 @@ impl Process {
 
     fn read_output(&mut self, out: &mut Vec<u8>) -> Result<(), Failed> {
         let Some(pipe) = &self.output else { return Ok(()) };
-        match rustix::io::read(pipe, &mut self.buffer[..]) {
+        out.reserve(BUFFER_SIZE);
+        match rustix::io::read(pipe, rustix::buffer::spare_capacity(out)) {
             Ok(0) => self.output = None,
-            Ok(n) => {
-                out.extend_from_slice(&self.buffer[..n]);
-                self.last_activity = Instant::now();
-            }
+            Ok(_) => self.last_activity = Instant::now(),
             Err(Errno::AGAIN | Errno::INTR) => {}
             Err(e) => return Err(failed(&format!("reading its output failed: {e}"))),
         }

@@ -112,7 +112,7 @@ numbered! {
         Lines,
         /// Runs of rows of the output.
         Rows,
-        /// A stream in Arrow's IPC format.
+        /// A table: see `output/returned.rs`.
         Batch,
         /// Rows of the output as a view of a batch: see `output/views.rs`.
         View,
@@ -166,10 +166,8 @@ numbered! {
         /// The task has sent all output of its first files, and none of the later ones. The payload is the number of
         /// these files (32 bits).
         FileEnd,
-        /// Asks the engine to apply an operator. The payload has the first row of the result that is wanted (64 bits),
-        /// the length of the operator's JSON (32 bits), that JSON, and a stream of Arrow. The answer is empty if the
-        /// operator declines, and else a stream and a byte that says whether it has the last row. The program then
-        /// holds back all input until `Resume`.
+        /// Asks for an `Operation` of `input/router.rs`. The payload has the length of its JSON (32 bits), that JSON, and
+        /// its rows. The program then holds back all input until `Resume`.
         Operate,
     }
 }

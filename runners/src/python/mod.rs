@@ -212,8 +212,10 @@ pub fn fuzz(bytes: &[u8]) {
     if let Ok(block) = gristmill_engine::order::Block::read(bytes) {
         let _ = block.pieces(0..block.row_count(), true);
     }
-    let _ = input::router::Router::new(Takes::Views, Default::default()).write_view(bytes, &mut Vec::new());
-    let _ = input::router::operate(bytes);
+    let router = || input::router::Router::new(Takes::Views, Default::default());
+    let _ = router().write_view(bytes, &mut Vec::new());
+    let _ = router().write_batch(bytes, &mut Vec::new());
+    let _ = router().operate(bytes, &mut Vec::new());
     let _ = (frame::first(bytes), frame::Address::split(bytes));
     codec::cells::fuzz(bytes);
     codec::parser::fuzz(bytes);

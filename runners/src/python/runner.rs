@@ -26,6 +26,7 @@ use super::input::join::{self, Joiner, Shuffling};
 use super::input::probe::{self, Probe};
 use super::input::{rows, views};
 use super::interpreter::file::File;
+use super::interpreter::instances::Instances;
 use super::interpreter::reports::{Precaution, failed};
 use super::output::outlet::Outlet;
 use super::output::packer::Unmapped;
@@ -55,6 +56,7 @@ pub(super) struct Functions {
     limit: Option<Limit>,
     delivery: Option<Delivery>,
     actors: Actors,
+    instances: Instances,
     precautions: Precautions,
     job_of: JobOf,
 }
@@ -95,7 +97,9 @@ impl Functions {
         let last_stage = pass.as_ref().and_then(plan::last_stage);
         let delivery = file.flags.deliver.as_ref().zip(last_stage);
         let delivery = delivery.map(|(folder, stage)| Delivery::new(folder, stage));
-        Self { file, rows, pass, pairs, table, limit, delivery, actors, precautions: Precautions::default(), job_of }
+        let instances = Instances::new(file.interpreters.clone());
+        let precautions = Precautions::default();
+        Self { file, rows, pass, pairs, table, limit, delivery, actors, instances, precautions, job_of }
     }
 
     fn plan(&self) -> Option<(&Plan, &Pass)> {
@@ -148,6 +152,12 @@ impl Functions {
         self.delivery.as_ref().filter(|delivery| delivery.stage == stage)
     }
 
+    /// Whether the tasks of a stage call classes in their own interpreters. A worker has one instance for all its
+    /// tasks, and a task that streams could not restart after a crash.
+    fn builds_instances(&self, stage: Stage) -> bool {
+        self.route(stage).has_classes && self.file.is_here && self.file.shares() && self.delivery(stage).is_none()
+    }
+
     /// Whether the tasks of a stage have a record limit or stream their output, so that their stored output is
     /// incomplete.
     fn is_partial(&self, stage: Stage) -> bool {
@@ -191,6 +201,7 @@ impl Functions {
             is_exact,
             shares,
             isolates,
+            builds_instances: self.builds_instances(attempt.stage),
             delivers: self.delivery(attempt.stage).is_some(),
             read: self.read(),
             takes,
@@ -405,9 +416,7 @@ impl Runner for Functions {
         let loaded = file.interpreters.loaded.get().ok_or_else(|| failed("the files of its job are missing"))?;
         let must_restart = file.trial.as_ref().is_some_and(|trial| trial.take_restart());
         if must_restart {
-            while let Some(idle) = pool.take() {
-                drop(idle);
-            }
+            pool.clear();
         }
 
         let start = move || pool.take().map_or_else(|| file.interpreter(loaded), Ok);
@@ -423,6 +432,10 @@ impl Runner for Functions {
             // Report progress in records. Bytes read can be a poor measure: a `range` of any length is only a few bytes
             // of input.
             attempt.observer.records(&attempt.progress_name(), 0, Some(0.0));
+        }
+
+        if self.builds_instances(attempt.stage) {
+            self.instances.expect();
         }
 
         let guard = self.precautions.guard(attempt, route.may_need_actors && file.shares());
@@ -445,6 +458,7 @@ impl Runner for Functions {
     }
 
     fn end(&self, context: &Context<'_>) -> Result<(), Error> {
+        self.instances.free();
         self.actors.end(context)?;
         journal::tidy(&self.file, context.observer);
         Ok(())

@@ -156,6 +156,11 @@ impl Batch {
         values::column(self.arrow.schema_ref().field(n), self.arrow.column(n))
     }
 
+    /// Like [`Batch::column`], but `None` instead of [`Column::Values`].
+    pub fn plain_column(&self, n: usize) -> Option<Column<'_>> {
+        values::plain_column(self.arrow.column(n))
+    }
+
     /// The unscaled integers of decimal column `n`, and its scale. `None` unless all of them fit into 64 bits.
     pub fn unscaled(&self, n: usize) -> Option<(Vec<Value<'static>>, u8)> {
         let array = self.arrow.column(n).as_primitive_opt::<Decimal128Type>()?;

@@ -26,8 +26,16 @@ pub(super) fn owned_name(field: &Field) -> Text<'static> {
 
 /// Like [`cells`], but the most common columns stay in their arrays.
 pub(super) fn column<'a>(field: &Field, array: &'a dyn Array) -> Result<Column<'a>, Message> {
-    Ok(match array.data_type() {
-        _ if array.null_count() > 0 => Column::Values(cells(field, array)?),
+    match plain_column(array) {
+        Some(column) => Ok(column),
+        None => cells(field, array).map(Column::Values),
+    }
+}
+
+/// `None` if the array has nulls, or a type that only [`Column::Values`] can hold.
+pub(super) fn plain_column(array: &dyn Array) -> Option<Column<'_>> {
+    Some(match array.data_type() {
+        _ if array.null_count() > 0 => return None,
         DataType::Int32 => {
             let ints = array.as_primitive::<Int32Type>().values();
             Column::Ints(ints.iter().copied().map(i64::from).collect())
@@ -38,7 +46,7 @@ pub(super) fn column<'a>(field: &Field, array: &'a dyn Array) -> Result<Column<'
             let texts = array.as_string::<i32>();
             Column::Texts(texts.value_data(), texts.value_offsets())
         }
-        _ => Column::Values(cells(field, array)?),
+        _ => return None,
     })
 }
 

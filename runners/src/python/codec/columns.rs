@@ -4,7 +4,7 @@
 //! cells, and the indexes of its null rows. `_codec/columns.py` lists the forms.
 
 use gristmill_engine::error::{Advice, Message};
-use gristmill_engine::row::{Batch, Value, calendar};
+use gristmill_engine::row::{Batch, Column, Value, calendar};
 
 use super::marshal::{Reader, begin, mark};
 use super::objects;
@@ -41,9 +41,16 @@ pub(crate) fn write(batch: &Batch, out: &mut Vec<u8>) -> Result<(), Message> {
     let mut bytes = Vec::new();
     for (n, name) in batch.names().into_iter().enumerate() {
         if let Some(cells) = batch.objects(n) {
+            // The list itself holds `None` for the null rows.
             bytes.clear();
             objects::write_list(&cells, &mut bytes);
-            write_objects(name, &bytes, &mut pickler);
+            write_without_nulls(name, b'o', &bytes, &mut pickler);
+            continue;
+        }
+
+        bytes.clear();
+        if let Some(form) = batch.plain_column(n).and_then(|column| compact_plain(&column, &mut bytes)) {
+            write_without_nulls(name, form, &bytes, &mut pickler);
             continue;
         }
 
@@ -92,17 +99,44 @@ pub(crate) fn write(batch: &Batch, out: &mut Vec<u8>) -> Result<(), Message> {
     Ok(())
 }
 
-/// Appends the entry of a column of objects, which are given as a marshalled list.
-fn write_objects(name: &str, list: &[u8], pickler: &mut Pickler<'_>) {
+/// Appends the entry of a column that lists no rows as null.
+fn write_without_nulls(name: &str, form: u8, cells: &[u8], pickler: &mut Pickler<'_>) {
     pickler.begin_list();
     pickler.text(name.as_bytes());
-    pickler.text(b"o");
-    pickler.bytes(list);
+    pickler.text(&[form]);
+    pickler.bytes(cells);
 
-    // No rows are listed as null, because the list itself holds `None` for them.
     pickler.begin_list();
     pickler.end_list();
     pickler.end_list();
+}
+
+/// Like [`compact`], without a value for each cell.
+fn compact_plain(column: &Column<'_>, out: &mut Vec<u8>) -> Option<u8> {
+    match column {
+        Column::Ints(ints) => {
+            out.extend(ints.iter().flat_map(|n| n.to_ne_bytes()));
+            Some(b'q')
+        }
+        Column::Floats(floats) => {
+            out.extend(floats.iter().flat_map(|x| x.to_ne_bytes()));
+            Some(b'f')
+        }
+        Column::Texts(bytes, offsets) => {
+            let used = &bytes[*offsets.first()? as usize..*offsets.last()? as usize];
+            if memchr::memchr(0, used).is_some() {
+                return None;
+            }
+
+            out.reserve(used.len() + offsets.len());
+            for ends in offsets.windows(2) {
+                out.extend_from_slice(&bytes[ends[0] as usize..ends[1] as usize]);
+                out.push(0);
+            }
+            Some(b's')
+        }
+        Column::Values(_) => None,
+    }
 }
 
 /// Appends a column whose cells all have the same type, as 64-bit numbers or as NUL-terminated strings. Each null is

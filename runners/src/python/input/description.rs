@@ -26,6 +26,8 @@ pub(crate) struct Settings<'s> {
     pub(crate) shares: bool,
     /// Whether all functions with options run in actors.
     pub(crate) isolates: bool,
+    /// Whether the task's interpreter may build and keep the instances of classes.
+    pub(crate) builds_instances: bool,
     /// Whether the task streams its output to the calling program.
     pub(crate) delivers: bool,
     /// How a Dataset reads the task's input. `takes` is the input format of its first function.
@@ -58,6 +60,8 @@ pub(super) struct Description<'d> {
     is_exact: bool,
     shares: bool,
     isolates: bool,
+    builds_instances: bool,
+    holds_batches: bool,
     opens_files: bool,
     delivers: bool,
     share: Option<(u32, u32)>,
@@ -85,6 +89,8 @@ impl<'d> Description<'d> {
             is_exact: settings.is_exact,
             shares: settings.shares,
             isolates: settings.isolates,
+            builds_instances: settings.builds_instances,
+            holds_batches: settings.takes.holds_batches(),
             opens_files: settings.read.is_some_and(|read| read.opens_files),
             delivers: settings.delivers,
             share: attempt.observer.share(),

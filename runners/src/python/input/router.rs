@@ -7,6 +7,7 @@
 use gristmill_engine::error::Message;
 use gristmill_engine::operators::{Chain, Operator, Stop};
 use gristmill_engine::row::{Batch, Masked, Value};
+use serde::Deserialize;
 
 use super::rows::{frame, of_batch};
 use super::views::{self, Held};
@@ -14,8 +15,20 @@ use crate::python::codec::pairs;
 use crate::python::frame::{Down, append};
 use crate::python::output::census::Census;
 use crate::python::output::outlet::Outlet;
+use crate::python::output::returned;
 use crate::python::output::views::View;
 use crate::python::plan::Takes;
+
+/// What an interpreter asks of the engine's operators. The answer is empty if one of them declines.
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Operation {
+    /// Applies an operator to a stream of Arrow. The answer is a stream with the result from row `start` on, and a byte
+    /// that says whether it has the last row.
+    Piece { operator: Operator, start: u64 },
+    /// Applies operators to a view, and writes the result to the task's output.
+    Output { operators: Vec<Operator> },
+}
 
 pub(crate) struct Router {
     pub(super) takes: Takes,
@@ -184,6 +197,7 @@ impl Router {
     /// straight to the outlet.
     pub(crate) fn parsed(&mut self, batch: &Batch, len: usize, out: &mut Vec<u8>) -> Result<bool, Message> {
         if self.takes == Takes::Tables {
+            self.held.push(batch);
             frame(Down::Batch, Some(len), &[], self.frames_for_interpreter(), |out| batch.write_arrow(out))?;
             return Ok(true);
         }
@@ -196,44 +210,17 @@ impl Router {
         Ok(is_taken)
     }
 
-    /// Passes a batch straight to the outlet if possible, and returns whether it did. Holds the batch if the task takes views.
+    /// Passes a batch straight to the outlet if possible, and returns whether it did. Holds the batch if the
+    /// interpreter will get it as a view or a table.
     pub(crate) fn take_batch(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<bool, Message> {
-        let is_taken = self.is_bypassing() && self.bypass(batch, out)?;
+        let is_taken = self.is_bypassing() && write_results(self.operators.as_mut(), batch, &mut self.outlet, out)?;
         if !is_taken {
             self.end_bypass();
-            if self.takes == Takes::Views {
+            if self.takes.holds_batches() {
                 self.held.push(batch);
             }
         }
         Ok(is_taken)
-    }
-
-    /// Returns false if the batch is declined.
-    fn bypass(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<bool, Message> {
-        let mut has_written = false;
-        let mut write = |result: &Batch| {
-            if !self.outlet.accepts(result) {
-                return Err(Stop::Declined);
-            }
-            match self.outlet.batch(result, out) {
-                Ok(()) => has_written = true,
-                // Python cannot hold a cell. The reader meets the same error, and knows its place.
-                Err(_) if self.outlet.is_for_caller() && !has_written => return Err(Stop::Declined),
-                Err(reason) => return Err(Stop::Failed(reason)),
-            }
-            Ok(())
-        };
-
-        let written = match &mut self.operators {
-            Some(operators) => operators.apply(batch, &mut write),
-            None => write(batch),
-        };
-        match written {
-            Ok(()) => Ok(true),
-            Err(Stop::Failed(reason)) => Err(reason),
-            Err(Stop::Declined) if has_written => Err("an exploded batch exceeds the limits of its types".into()),
-            Err(Stop::Declined) => Ok(false),
-        }
     }
 
     /// Routes a batch of a dataset.
@@ -248,7 +235,9 @@ impl Router {
 
         if batch.has_objects() && matches!(self.takes, Takes::Nothing | Takes::Tables) {
             // The interpreter decides which types the objects get, and fetches the columns that it needs.
-            self.held.push(batch);
+            if !self.takes.holds_batches() {
+                self.held.push(batch);
+            }
             return views::frame(batch, Some(&[]), &mut self.frames);
         }
         if self.takes == Takes::Nothing && self.outlet.accepts(batch) {
@@ -270,6 +259,43 @@ impl Router {
         self.outlet.view(&view, out)
     }
 
+    /// Passes the payload of an [`Up::Batch`](crate::python::frame::Up::Batch) to the outlet.
+    pub(crate) fn write_batch(&mut self, payload: &[u8], out: &mut Vec<u8>) -> Result<(), Message> {
+        let batch = returned::read(payload, |number| self.held.get(number))?;
+        self.outlet.batch(&batch, out)
+    }
+
+    /// Returns the answer to an [`Up::Operate`](crate::python::frame::Up::Operate).
+    pub(crate) fn operate(&mut self, payload: &[u8], out: &mut Vec<u8>) -> Result<Vec<u8>, Message> {
+        const INVALID: &str = "its request for an operator is invalid";
+
+        let (len, rest) = payload.split_first_chunk().ok_or(INVALID)?;
+        let (json, rows) = rest.split_at_checked(u32::from_le_bytes(*len) as usize).ok_or(INVALID)?;
+
+        let mut answer = Vec::new();
+        match serde_json::from_slice(json).map_err(|_| INVALID)? {
+            Operation::Piece { operator, start } => {
+                if let Ok(batch) = Batch::read_arrow(rows)
+                    && let Some(piece) = operator.piece(&batch, start)
+                {
+                    piece.batch.write_arrow(&mut answer)?;
+                    answer.push(piece.is_last.into());
+                }
+            }
+            Operation::Output { operators } => {
+                let view = View::read(rows, |number| self.held.get(number))?;
+                let task = 0;
+                let mut chain = Chain::new(operators, task);
+                if let Some(batch) = view.batch()
+                    && write_results(Some(&mut chain), &batch, &mut self.outlet, out)?
+                {
+                    answer.push(true.into());
+                }
+            }
+        }
+        Ok(answer)
+    }
+
     /// Returns the rows of a view for the interpreter.
     pub(super) fn fetch(&self, payload: &[u8]) -> Result<Vec<u8>, Message> {
         const INVALID: &str = "its question about a batch is invalid";
@@ -282,21 +308,35 @@ impl Router {
     }
 }
 
-/// Returns the answer to an [`Up::Operate`](crate::python::frame::Up::Operate).
-pub(crate) fn operate(payload: &[u8]) -> Result<Vec<u8>, Message> {
-    const INVALID: &str = "its request for an operator is invalid";
+/// Writes what the operators make of a batch. Returns false, and writes nothing, if they or the outlet decline it.
+fn write_results(
+    operators: Option<&mut Chain>,
+    batch: &Batch,
+    outlet: &mut Outlet,
+    out: &mut Vec<u8>,
+) -> Result<bool, Message> {
+    let mut has_written = false;
+    let mut write = |result: &Batch| {
+        if !outlet.accepts(result) {
+            return Err(Stop::Declined);
+        }
+        match outlet.batch(result, out) {
+            Ok(()) => has_written = true,
+            // Python cannot hold a cell. The reader meets the same error, and knows its place.
+            Err(_) if outlet.is_for_caller() && !has_written => return Err(Stop::Declined),
+            Err(reason) => return Err(Stop::Failed(reason)),
+        }
+        Ok(())
+    };
 
-    let (start, rest) = payload.split_first_chunk().ok_or(INVALID)?;
-    let (len, rest) = rest.split_first_chunk().ok_or(INVALID)?;
-    let (json, stream) = rest.split_at_checked(u32::from_le_bytes(*len) as usize).ok_or(INVALID)?;
-    let operator: Operator = serde_json::from_slice(json).map_err(|_| INVALID)?;
-
-    let mut answer = Vec::new();
-    if let Ok(batch) = Batch::read_arrow(stream)
-        && let Some(piece) = operator.piece(&batch, u64::from_le_bytes(*start))
-    {
-        piece.batch.write_arrow(&mut answer)?;
-        answer.push(piece.is_last.into());
+    let written = match operators {
+        Some(operators) => operators.apply(batch, &mut write),
+        None => write(batch),
+    };
+    match written {
+        Ok(()) => Ok(true),
+        Err(Stop::Failed(reason)) => Err(reason),
+        Err(Stop::Declined) if has_written => Err("an exploded batch exceeds the limits of its types".into()),
+        Err(Stop::Declined) => Ok(false),
     }
-    Ok(answer)
 }

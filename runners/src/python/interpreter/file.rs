@@ -200,7 +200,7 @@ impl File {
         Ok(Interpreter::new(Channel::Attached(attached), folder))
     }
 
-    /// Has the next idle interpreter import the plan's libraries, without waiting for it. The passes before the first
+    /// Has an idle or a new interpreter import the plan's libraries, without waiting for it. The passes before the first
     /// call then hide the time of these imports.
     pub(crate) fn import_ahead(&self) {
         let Some((plan, path)) = self.flags.plan.as_ref().zip(self.plan_path()) else { return };
@@ -209,7 +209,8 @@ impl File {
         }
 
         let pool = &self.interpreters.pool;
-        let Some(mut interpreter) = pool.take() else { return };
+        let start = || self.interpreter(self.interpreters.loaded.get()?).ok();
+        let Some(mut interpreter) = pool.take().or_else(start) else { return };
         let payload = serde_json::json!([path, plan.imports]).to_string();
         let mut request = Vec::new();
         frame::append(Down::Prepare, &[payload.as_bytes()], &mut request);
@@ -222,6 +223,9 @@ impl File {
 
     /// Puts the job's files in place, once. If `needs_interpreter`, also has a first interpreter load them, so that a
     /// load error fails the job at once instead of being retried by each task.
+    ///
+    /// A local Dataset has only one attempt, and runs in the Python of its caller. Its tasks start their interpreters
+    /// side by side, and read their input meanwhile.
     pub(crate) fn load(
         &self,
         folder: &Path,
@@ -229,6 +233,7 @@ impl File {
         context: &Context<'_>,
     ) -> Result<&Defined, Error> {
         let Interpreters { loaded: once, has_started, pool, .. } = &*self.interpreters;
+        let needs_interpreter = needs_interpreter && !self.flags.resident;
         let mut has_started = lock(has_started);
         let loaded = match once.get() {
             Some(loaded) => loaded,

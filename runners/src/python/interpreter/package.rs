@@ -12,9 +12,14 @@ use crate::python::install::installation::Programs;
 const SOURCES: &str = "GRISTMILL_PYTHON_SOURCES";
 
 /// The main script of an interpreter. It needs the `__main__` guard because processes that `multiprocessing` spawns
-/// import it again.
-const HARNESS: &str =
-    "import sys\nfrom gristmill._worker.main import main\nif __name__ == '__main__': main(sys.argv[1])\n";
+/// import it again. The imports leave no garbage, so the collector would only delay them.
+const HARNESS: &str = "import gc, sys
+gc.disable()
+from gristmill._worker.main import main
+gc.freeze()
+gc.enable()
+if __name__ == '__main__': main(sys.argv[1])
+";
 
 macro_rules! package {
     ($($folder:literal: $($name:literal)*;)*) => {
@@ -59,7 +64,7 @@ fn read_folder(root: &Path, folder: &str, files: &mut Vec<(&str, &str)>) -> io::
 const EMBEDDED: Programs = package!(
     "": "__init__";
     "_calls/": "__init__" "actor" "actors" "arguments" "attempts" "awaiting" "causes" "concurrent" "copies" "direct"
-        "file_events" "function" "helpers" "opened" "outcomes" "partial" "rates" "responses" "retry_on"
+        "file_events" "function" "helpers" "instances" "opened" "outcomes" "partial" "rates" "responses" "retry_on"
         "row_actors" "row_results" "runs" "saved" "service" "tables" "verdicts" "watch" "window";
     "_checkpoint/": "__init__" "calls" "definitions" "file_states" "fingerprints" "guards" "library_state" "named_files"
         "observer" "observing" "openers" "records" "source_files" "task_files" "versions";
@@ -79,7 +84,7 @@ const EMBEDDED: Programs = package!(
     "_job_file/": "__init__" "check" "counter_names" "fingerprints" "job" "operators" "shadowed_builtins" "state"
         "steps";
     "_operators/": "__init__" "addition" "base" "batches" "chains" "choosing" "columns" "combine" "declared" "each"
-        "ends" "flows" "groups" "handover" "joins" "limits" "numbering" "ordering" "readings" "reshaping" "restoring" "saved_tables"
+        "ends" "flows" "groups" "handover" "joins" "limits" "numbering" "ordering" "readings" "reshaping" "restoring" "row_loop" "saved_tables"
         "skipped" "sums" "surveys" "totals" "turns" "views";
     "_plan/": "__init__" "actions" "captions" "captures" "category_filters" "cells" "claims" "class_arguments" "explain"
         "graph" "homes" "identities" "inference" "inspection" "jobs" "joining" "late_values" "limited" "lowering"
@@ -88,7 +93,7 @@ const EMBEDDED: Programs = package!(
     "_script/": "__init__" "assignments" "bytecode" "context" "digests" "effects" "expressions" "failures" "garbage" "generators"
         "holdings" "known_libraries" "literals" "logs" "masking" "memory" "module_values" "modules" "off_path" "process"
         "reach" "references" "scopes" "settings" "subscripts" "user_warnings" "values" "variables";
-    "_task/": "__init__" "engine" "figures" "frames" "intake" "output" "pairs" "position" "profile" "raised" "shuffle"
+    "_task/": "__init__" "engine" "figures" "frames" "intake" "output" "pairs" "position" "profile" "raised" "received" "selections" "shuffle"
         "source_lines" "streams" "task" "tracebacks" "views" "writer";
     "_worker/": "__init__" "actor" "again" "classes" "input" "main" "names" "plan" "raised" "serve";
 );

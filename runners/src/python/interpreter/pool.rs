@@ -157,6 +157,13 @@ impl Pool {
         }
     }
 
+    /// Ends all idle interpreters.
+    pub(crate) fn clear(&self) {
+        while let Some(idle) = self.take() {
+            drop(idle);
+        }
+    }
+
     /// Like [`Pool::put`], but ignores the limit. Used for a helper's interpreter, which will get its next piece right
     /// away.
     pub(crate) fn keep(&self, interpreter: Interpreter) {

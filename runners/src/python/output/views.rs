@@ -4,7 +4,7 @@
 //! ```text
 //! view:    (rows, number of columns, source, numbers of its rows) | (name, column)* | perhaps a list with a key for each row
 //! source:  the number of a batch that is held, a stream of Arrow, or None
-//! column:  its number in the source, a list of cells, a marshalled list of objects,
+//! column:  its number in the source, a list of cells, a marshalled list of objects, texts with NULs between them,
 //!          or (kind, bytes, levels, missing rows) for `Batch::of_numbers`
 //! ```
 //!
@@ -53,6 +53,17 @@ fn of_numbers(rows: usize, parts: &[Value<'_>]) -> Option<Batch> {
     let kind = str::from_utf8(kind).ok()?;
     let missing_rows = numbers(missing)?;
     Batch::of_numbers(rows, kind, bytes, &levels, &missing_rows).ok()
+}
+
+fn of_texts(rows: usize, joined: &[u8]) -> Option<Batch> {
+    let mut texts = Vec::with_capacity(rows.min(joined.len() + 1));
+    let mut start = 0;
+    for end in memchr::memchr_iter(0, joined) {
+        texts.push(Some(&joined[start..end]));
+        start = end + 1;
+    }
+    texts.push(Some(&joined[start..]));
+    Batch::of_cells(&[b""], &[Cells::Texts(texts)], rows)
 }
 
 impl<'v> View<'v> {
@@ -125,6 +136,7 @@ impl<'v> View<'v> {
             let column = match column {
                 Value::List(cells) if cells.len() == rows => Column::of_cells(cells),
                 Value::Bytes(list) => Column::New(objects::column_of(&list).filter(|batch| batch.len() == rows)?),
+                Value::Text(texts) => Column::New(of_texts(rows, &texts)?),
                 Value::Tuple(parts) => Column::New(of_numbers(rows, &parts)?),
                 index if count(&index).is_some() => Column::Kept(positions.next()?),
                 _ => return None,

@@ -30,7 +30,7 @@ pub(crate) use sort::{Descends, Sort, SortKeys};
 const MAX_ACTORS: usize = 256;
 
 /// The version of the plans that this build runs, as in `_worker/plan.py`.
-const VERSION: u32 = 16;
+const VERSION: u32 = 17;
 
 /// The value of `--plan`.
 #[derive(Clone, Debug, Deserialize)]

@@ -36,6 +36,8 @@ pub(crate) struct Route {
     /// Whether the task calls, in its own interpreter, a function whose records must be retried or skipped after a
     /// crash. After a crash, the task then restarts with that function in actors.
     pub(crate) may_need_actors: bool,
+    /// Whether the task calls a class that needs no actors.
+    pub(crate) has_classes: bool,
     /// The direction of the sort that reads the task's records, if there is one.
     pub(crate) descends: Option<Descends>,
     /// Set if the sort or the join that reads the task's records needs only some of them.
@@ -65,6 +67,13 @@ pub(crate) enum Needed {
     Firsts,
     /// This many that sort first.
     Best(usize),
+}
+
+impl Takes {
+    /// Whether the program holds each batch that it sends, so that the interpreter can refer to its columns.
+    pub(crate) fn holds_batches(self) -> bool {
+        matches!(self, Self::Views | Self::Tables)
+    }
 }
 
 impl Route {

@@ -29,7 +29,6 @@ use super::codec::pairs::TOO_LARGE;
 use super::codec::values::Values;
 use super::frame::{self, Frame, HEAD, Up};
 use super::input::feeder::Feeder;
-use super::input::router;
 use super::interpreter::pool::{Channel, Interpreter, Pool};
 use super::interpreter::reports::{Notes, Precaution, ReportedFailure, failed};
 use super::output::fold::{Emit, Fold};
@@ -418,13 +417,13 @@ impl<'t> Task<'t> {
                 Ok(())
             }
             Up::Rows => self.feeder.router.outlet.rows(payload, out).map_err(failed),
-            Up::Batch => {
-                let batch = Batch::read_arrow(payload).map_err(failed)?;
-                self.feeder.router.outlet.batch(&batch, out).map_err(failed)
-            }
+            Up::Batch => self.feeder.router.write_batch(payload, out).map_err(failed),
             Up::View => self.feeder.router.write_view(payload, out).map_err(failed),
             Up::Fetch | Up::Operate => {
-                let answer = if kind == Up::Fetch { self.feeder.fetch(payload) } else { router::operate(payload) };
+                let answer = match kind {
+                    Up::Fetch => self.feeder.fetch(payload),
+                    _ => self.feeder.router.operate(payload, out),
+                };
                 let answer = answer.map_err(failed)?;
                 let Some(calls) = &mut self.calls else { return Err(failed(frame.unexpected())) };
                 calls.reply(&answer);

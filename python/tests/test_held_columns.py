@@ -1,0 +1,89 @@
+"""Columns that a function leaves alone stay in the program."""
+
+from __future__ import annotations
+
+import sys
+from typing import Any, Callable
+
+import gristmill as gm
+import pytest
+from gristmill._task.frames import Up
+from gristmill._task.streams import Streams
+
+pa = pytest.importorskip("pyarrow")
+pq = pytest.importorskip("pyarrow.parquet")
+
+
+@pytest.fixture
+def table() -> Any:
+    numbers = range(3000)
+    columns = {
+        "n": numbers,
+        "twin": [-n for n in numbers],
+        "text": [None if n % 7 == 0 else f"{n:0100}" for n in numbers],
+        "flag": [n % 3 == 0 for n in numbers],
+        "items": [[n, n + 1] for n in numbers],
+        "kind": pa.array(["a", "b", "c"] * 1000).dictionary_encode(),
+    }
+    pq.write_table(pa.table(columns), "in.parquet")
+    return pq.read_table("in.parquet")
+
+
+def with_shifted_items(batch: Any) -> Any:
+    """The new lists have the buffers and the offset of the old ones, but other items."""
+    lists = batch["items"].slice(0, len(batch) - 1)
+    shifted = pa.Array.from_buffers(lists.type, len(lists), lists.buffers()[:2], offset=lists.offset, children=[lists.values.slice(1)])
+    return pa.record_batch({"items": shifted})
+
+
+FUNCTIONS: dict[str, Callable[[Any], Any]] = {
+    "same": lambda batch: batch,
+    "sliced": lambda batch: batch.slice(5, 300),
+    "swapped": lambda batch: pa.record_batch({"twin": batch["n"], "n": batch["twin"], "again": batch["n"]}),
+    "staggered": lambda batch: pa.record_batch({"a": batch["text"][1:], "b": batch["text"][:-1], "c": batch["flag"][1:]}),
+    "reinterpreted": lambda batch: pa.record_batch({"n": batch["n"].view(pa.timestamp("us"))}),
+    "shifted": with_shifted_items,
+    "large": lambda batch: batch.append_column("long", pa.array([f"{n:04000}" for n in batch["n"].to_pylist()])),
+}
+
+
+@pytest.mark.parametrize("name", FUNCTIONS)
+def test_a_returned_table_arrives_as_it_is(table: Any, name: str) -> None:
+    function = FUNCTIONS[name]
+    expected = pa.Table.from_batches(list(map(function, table.combine_chunks().to_batches(1000))))
+    with gm.in_process():
+        result = gm.read_parquet("in.parquet").map_batches(function, size=1000, format="pyarrow").to_arrow()
+    assert result.to_pylist() == expected.to_pylist() and result.schema.types == expected.schema.types
+
+
+def test_only_the_new_column_is_sent(table: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    sizes: list[int] = []
+    write = Streams.write
+
+    def write_and_note(streams: Streams, kind: Up, *payload: Any) -> None:
+        sizes.extend(map(len, payload if kind is Up.BATCH else ()))
+        write(streams, kind, *payload)
+
+    monkeypatch.setattr(Streams, "write", write_and_note)
+    with gm.in_process():
+        doubled = gm.read_parquet("in.parquet").with_column("m", lambda batch: 2 * batch["n"], format="numpy", size=1000)
+        assert doubled.to_arrow().drop_columns("m").to_pylist() == table.to_pylist()
+    assert 8 * 3000 < sum(sizes) < table.nbytes / 5
+
+
+@pytest.mark.one_version
+def test_libraries_are_imported_only_for_functions_that_need_them(table: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    def libraries() -> list[str]:
+        return gm.from_list(["pyarrow", "pandas"], parts=1).filter(lambda name: name in sys.modules).collect()
+
+    # Another environment needs new interpreters.
+    monkeypatch.setenv("A_FRESH_START", "1")
+    data = gm.read_parquet("in.parquet").select("n", "flag")
+    with gm.local(threads=1):
+        data.with_column("parts", lambda row: ["a"] * (row["n"] % 3)).explode("parts").drop("flag").write_parquet("out")
+        assert pq.read_table("out").to_pylist() == [{"n": n, "parts": "a"} for n in range(3000) for _ in range(n % 3)]
+        assert libraries() == []
+
+        halves = data.with_column("half", lambda batch: batch["n"] / 2, format="numpy")
+        assert halves.to_arrow()["half"].to_pylist() == [n / 2 for n in range(3000)]
+        assert libraries() == ["pyarrow"]
