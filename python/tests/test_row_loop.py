@@ -150,3 +150,19 @@ def test_a_held_row_that_cannot_be_written_keeps_its_place() -> None:
     offset = Path("in.jsonl").read_text().index('{"n": 500}')
     with pytest.raises(gm.JobError, match=rf"near byte {offset}:.*cannot write.*\[500, "):
         rows.write_json("out")
+
+
+@pytest.mark.parametrize("on_error", ["skip", "null"])
+def test_failed_rows_are_listed_whole_and_in_order(table: gm.Dataset[Any], selected: list[int], on_error: Any) -> None:
+    def odd_text(row: Any) -> Any:
+        return "no number" if row["n"] % 1000 == 999 else 1 // (row["n"] % 1000)
+
+    kept = table.filter(lambda row: row["n"] % 3 and 1 / (row["n"] - 500), on_error="skip")
+    data = kept.with_column("new", odd_text, returns=int, on_error=on_error)
+    rows = data.collect()
+
+    failing = [row for row in ROWS if row["n"] % 3 and (row["n"] % 1000 in (0, 999) or row["n"] == 500)]
+    nulls = [row for row in failing if row["n"] != 500 and on_error == "null"]
+    expected = [row for row in ROWS if row["n"] % 3 and (row not in failing or row in nulls)]
+    assert rows == [{**row, "new": None if row in nulls else odd_text(row)} for row in expected]
+    assert [skipped["record"] for skipped in data.skipped] == failing and selected

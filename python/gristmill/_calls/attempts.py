@@ -222,9 +222,8 @@ class Attempts:
         return tuple(self.results((record,), position=None))
 
     def value_function(self) -> UserFunction:
-        """For `filter` and `with_column` without skips: a function from a row to its value.
-
-        The row's cells must be immutable, or the function must leave them alone.
+        """For `filter` and `with_column`: a function that makes the first attempt for a row, and
+        returns its value. The row's cells must be immutable, or the function must leave them alone.
         """
         call = self.call
         if self.function.reads is not None:
@@ -233,26 +232,39 @@ class Attempts:
             return call
 
         counts = self.scope.counts
+        ready = () if self.function.returns else IMMUTABLE
 
         def value_of(record: Record) -> Any:
             counts_before = counts.copy() if counts else None
             try:
                 value = call(record)
-                if type(value) in IMMUTABLE:
-                    return value
-                results = self.results_of(record, awaited(value))
-            except BaseException as error:
-                if not is_record_error(error):
-                    raise
+                if type(value) not in ready:
+                    (value,) = self.values_in(self.results_of(record, awaited(value)))
+            except BaseException:
                 self.scope.reset(counts_before)
-                results = self.recovered(error, record)
-                self.retried.clear()
+                raise
 
-            rows = list(results)
-            column = self.function.column
-            return bool(rows) if column is None else rows[0][column]
+            if self.verdict:
+                self.verdict.succeed()
+                self.verdict = None
+            return value
 
         return value_of
+
+    def recovered_values(self, error: BaseException, record: Record) -> list[Any]:
+        """After an error of `value_function`: the row's value, or none if it is skipped."""
+        if not self.may_fail or not is_record_error(error):
+            raise error
+
+        results = self.recovered(error, record)
+        self.retried.clear()
+        return self.values_in(results)
+
+    def values_in(self, results: Records) -> list[Any]:
+        column = self.function.column
+        if column is None:
+            return [bool(list(results))]
+        return [row[column] for row in results]
 
     def call_with_declared_row(self, record: Record) -> Any:
         function = self.call

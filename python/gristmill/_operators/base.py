@@ -14,7 +14,7 @@ from gristmill._task.position import Cursor
 from gristmill._task.selections import Selection
 from gristmill._task.task import Task
 from gristmill._task.views import View
-from gristmill._task.writer import Records, Table, UserFunction, Writer
+from gristmill._task.writer import Record, Records, Table, UserFunction, Writer
 
 T = TypeVar("T", bound="Operator")
 
@@ -140,6 +140,12 @@ class Operator(Writer):
 
     def apply_to_selections(self, selections: Iterable[Selection]) -> Iterable[Selection]:
         raise NotImplementedError
+
+    def recover(self, error: BaseException, record: Record) -> list[Any]:
+        """After its function has failed on a row of a selection: the row's value from a retry, or
+        none to drop the row.
+        """
+        raise error
 
     def write_selection(self, selection: Selection) -> None:
         for result in self.apply_to_selections([selection]):

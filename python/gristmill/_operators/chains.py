@@ -59,8 +59,7 @@ class Call(Each):
         self.function_with_options = function
         self.takes_views = function.method in ("filter", "with_column")
         self.calls = self.takes_views
-        # A skipped record needs its place at once.
-        self.takes_selections = self.takes_views and not function.skips
+        self.takes_selections = self.takes_views
         self.maps_rows = function.method in ("map", "flat_map")
 
     def arranged(self, columns: Mapping[str, Any], is_strict: bool) -> dict[str, Any]:
@@ -125,6 +124,9 @@ class Call(Each):
         if self.function.column is None:
             return filter_rows(self, selections, function)
         return add_column(self, selections, function, self.function.column)
+
+    def recover(self, error: BaseException, record: Record) -> list[Any]:
+        return self.attempts.recovered_values(error, record)
 
     def apply_to_batches(self, batches: Records) -> Iterator[Record]:
         for batch in batches:

@@ -25,11 +25,11 @@ CALLS_PER_CHECK = 32
 MAX_COLUMNS = 64
 # The functions of a selection neither change nor keep their argument, so one dictionary will do.
 LOOP = """
-def call_all(rows, function, settle, append, immutable, {names}):
+def call_all(rows, function, settle, values, immutable, {names}):
     row = {{}}
     for {targets} in rows:
         value = function(row)
-        append(value if type(value) in immutable else settle(value))
+        values.append(value if type(value) in immutable else settle(value))
 """
 # Turns a value that is mutable or awaitable into the one to keep, before the next call.
 Settle = Callable[[Any], Any]
@@ -52,8 +52,8 @@ def call_on_rows(
 ) -> Iterator[tuple[Selection, list[Any]]]:
     """Yields the selections with their values, in parts that have taken a few milliseconds.
 
-    Before it raises the error of a call, it yields the earlier rows, on which a later function may
-    fail.
+    Before it retries, skips or fails a row, it yields the earlier ones, on which a later function
+    may fail.
     """
     assert operator.cursor, "only the operators of a view get selections"
     for selection in selections:
@@ -67,17 +67,23 @@ def call_on_rows(
             values: list[Any] = []
             try:
                 call_until_due(function, settle, rows, list(selection.cells), values)
-            except BaseException:
+            except BaseException as error:
                 failed = start + len(values)
                 yield selection.between(start, failed), values
 
                 # The error's message reads this variable.
-                record = selection.row(failed)  # noqa: F841
+                record = selection.row(failed)
                 operator.cursor.move_to(selection.numbers[failed])
-                raise
+                for value in operator.recover(error, record):
+                    yield selection.between(failed, failed + 1), [settle_if_needed(value, settle)]
+                start = failed + 1
+            else:
+                yield selection.between(start, start + len(values)), values
+                start += len(values)
 
-            yield selection.between(start, start + len(values)), values
-            start += len(values)
+
+def settle_if_needed(value: Any, settle: Settle) -> Any:
+    return value if type(value) in IMMUTABLE else settle(value)
 
 
 def call_until_due(
@@ -85,7 +91,7 @@ def call_until_due(
 ) -> None:
     """Appends to `values` until the rows end, or `STRETCH_SECONDS` have passed."""
     call_all = compile_loop(len(names))
-    arguments = (function, settle, values.append, IMMUTABLE, *names)
+    arguments = (function, settle, values, IMMUTABLE, *names)
     due = perf_counter() + STRETCH_SECONDS
     while True:
         count_before = len(values)

@@ -272,6 +272,8 @@ class Open(Beginning):
         cells = {name: list(islice(cells, len(numbers))) for name, cells in columns.items()}
         cursor.move_to(numbers[-1])
         self.out.write_selection(Selection(numbers, cells))
+        # A row that has failed has moved the cursor back.
+        cursor.move_to(numbers[-1])
 
     def columns_before(self, operator: object, source: Source) -> Columns:
         """The columns of the rows that `operator` receives.

@@ -197,10 +197,13 @@ class Position:
         if self.piece_position:
             offset, _ = self.piece_position
             return offset
+
+        remaining = self.remaining
         # The rows of a table have no offsets.
-        if self.remaining and (self.offsets or self.lines):
-            return self.offset_of(self.index())
-        return self.bytes_before
+        if not remaining or not (self.offsets or self.lines):
+            return self.bytes_before
+        records_read = self.count - length_hint(remaining)
+        return self.offset_of(records_read - 1 if records_read > 0 else 0)
 
     def received(self) -> int:
         """The number of records up to the end of the current frame."""
