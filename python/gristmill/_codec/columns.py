@@ -6,15 +6,13 @@ import functools
 import pickle
 import struct
 from array import array
-from datetime import date
+from datetime import date, datetime, timezone
 from decimal import MAX_EMAX, MIN_EMIN, Context, Decimal
-from itertools import islice, repeat
-from operator import add
+from itertools import chain, islice, repeat, starmap
 from typing import Any, Callable, Iterable, Iterator, Mapping
 
 from gristmill._codec import tags
-from gristmill._codec.moments import moments_in, spans_of
-from gristmill._codec.types import EPOCH, UTC_EPOCH
+from gristmill._codec.moments import moments_in
 
 # Cells decoded at a time, so that they stay in the CPU cache.
 CELLS = 1024
@@ -65,8 +63,9 @@ def cells_of(form: str, data: Any) -> Any:
     """Decodes a column.
 
     `form` is "" for a list, "o" for objects, "s" for strings, "f" for floats, "d" for date
-    ordinals, and "l" or "z" for microseconds without a zone or in UTC. For another zone it is "Z"
-    and the zone's name, and for Decimals the number of places. Any other form means integers.
+    ordinals, and "l" or "z" for the pickled states of times without a zone or in UTC. For
+    microseconds in another zone it is "Z" and the zone's name, and for Decimals the number of
+    places. Any other form means integers.
     """
     if form == "":
         return data
@@ -79,11 +78,14 @@ def cells_of(form: str, data: Any) -> Any:
         texts.pop()
         return texts
 
+    if form in ("l", "z"):
+        states: Iterator[Any] = struct.iter_unpack("10s", data)
+        if form == "z":
+            states = zip(chain.from_iterable(states), repeat(timezone.utc))
+        return starmap(datetime, states)
+
     type_code = "d" if form == "f" else "q"
     numbers: Any = array(type_code, data)
-    if form in ("l", "z"):
-        epoch = UTC_EPOCH if form == "z" else EPOCH
-        return map(add, repeat(epoch), spans_of(numbers))
     if form.startswith("Z"):
         return moments_in(form[1:], numbers)
     if form == "d":

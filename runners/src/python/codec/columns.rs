@@ -139,19 +139,19 @@ fn compact_plain(column: &Column<'_>, out: &mut Vec<u8>) -> Option<u8> {
     }
 }
 
-/// Appends a column whose cells all have the same type, as 64-bit numbers or as NUL-terminated strings. Each null is
+/// Appends a column whose cells all have the same type, as numbers, as times or as NUL-terminated strings. Each null is
 /// written as a copy of the first non-null cell. Returns the letter that identifies the form, or `None` if no compact
 /// form fits.
 fn compact(cells: &[Value<'_>], out: &mut Vec<u8>) -> Option<u8> {
     let first = cells.iter().find(|cell| !matches!(cell, Value::Null))?;
     let mut filled = cells.iter().map(|cell| if matches!(cell, Value::Null) { first } else { cell });
 
-    macro_rules! numbers {
-        ($form:literal, $pattern:pat => $number:expr) => {
+    macro_rules! packed {
+        ($form:literal, $pattern:pat => $bytes:expr) => {
             filled
                 .try_for_each(|cell| {
                     let $pattern = cell else { return None };
-                    out.extend_from_slice(&$number.to_ne_bytes());
+                    out.extend_from_slice(&$bytes);
                     Some(())
                 })
                 .map(|()| $form)
@@ -159,12 +159,12 @@ fn compact(cells: &[Value<'_>], out: &mut Vec<u8>) -> Option<u8> {
     }
 
     match first {
-        Value::Int(_) => numbers!(b'q', Value::Int(n) => i64::try_from(*n).ok()?),
-        Value::Float(_) => numbers!(b'f', Value::Float(x) => x),
-        Value::DateTime(_) => numbers!(b'l', Value::DateTime(nanos) => micros(nanos)?),
-        Value::Instant(_) => numbers!(b'z', Value::Instant(nanos) => micros(nanos)?),
-        Value::Zoned(..) => numbers!(b'Z', Value::Zoned(nanos, _) => micros(nanos)?),
-        Value::Date(_) => numbers!(b'd', Value::Date(days) => ordinal(*days)?),
+        Value::Int(_) => packed!(b'q', Value::Int(n) => i64::try_from(*n).ok()?.to_ne_bytes()),
+        Value::Float(_) => packed!(b'f', Value::Float(x) => x.to_ne_bytes()),
+        Value::DateTime(_) => packed!(b'l', Value::DateTime(nanos) => pickled_state(*nanos)?),
+        Value::Instant(_) => packed!(b'z', Value::Instant(nanos) => pickled_state(*nanos)?),
+        Value::Zoned(..) => packed!(b'Z', Value::Zoned(nanos, _) => micros(nanos)?.to_ne_bytes()),
+        Value::Date(_) => packed!(b'd', Value::Date(days) => ordinal(*days)?.to_ne_bytes()),
         Value::Text(_) => {
             for cell in filled {
                 let Value::Text(text) = cell else { return None };
@@ -194,6 +194,21 @@ fn micros(nanos: &i128) -> Option<i64> {
         return None;
     }
     Some((nanos / 1000) as i64)
+}
+
+/// The bytes by which Python pickles a `datetime`, and from which it builds one most quickly. `None` as for [`micros`].
+#[inline]
+fn pickled_state(nanos: i128) -> Option<[u8; 10]> {
+    let [year, month, day, hour, minute, second, nano] = calendar(nanos).ok()?;
+    if nano % 1000 != 0 {
+        return None;
+    }
+
+    let mut state = [0; 10];
+    state[..2].copy_from_slice(&(year as u16).to_be_bytes());
+    state[2..7].copy_from_slice(&[month, day, hour, minute, second].map(|field| field as u8));
+    state[7..].copy_from_slice(&(nano / 1000).to_be_bytes()[1..]);
+    Some(state)
 }
 
 /// The result of Python's `date.toordinal`. `None` if the date is outside of Python's range.
