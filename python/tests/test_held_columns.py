@@ -1,8 +1,10 @@
-"""Columns that a function leaves alone stay in the program."""
+"""Columns and fields that a function leaves alone stay in the program."""
 
 from __future__ import annotations
 
+import json
 import sys
+from pathlib import Path
 from typing import Any, Callable
 
 import gristmill as gm
@@ -25,7 +27,8 @@ def table() -> Any:
         "items": [[n, n + 1] for n in numbers],
         "kind": pa.array(["a", "b", "c"] * 1000).dictionary_encode(),
     }
-    pq.write_table(pa.table(columns), "in.parquet")
+    # Batches of 1,000 rows span row groups.
+    pq.write_table(pa.table(columns), "in.parquet", row_group_size=700)
     return pq.read_table("in.parquet")
 
 
@@ -66,7 +69,7 @@ def test_only_the_new_column_is_sent(table: Any, monkeypatch: pytest.MonkeyPatch
 
     monkeypatch.setattr(Streams, "write", write_and_note)
     with gm.in_process():
-        doubled = gm.read_parquet("in.parquet").with_column("m", lambda batch: 2 * batch["n"], format="numpy", size=1000)
+        doubled = gm.read_parquet("in.parquet").with_column("m", lambda batch: 2 * batch["n"], format="numpy")
         assert doubled.to_arrow().drop_columns("m").to_pylist() == table.to_pylist()
     assert 8 * 3000 < sum(sizes) < table.nbytes / 5
 
@@ -87,3 +90,34 @@ def test_libraries_are_imported_only_for_functions_that_need_them(table: Any, mo
         halves = data.with_column("half", lambda batch: batch["n"] / 2, format="numpy")
         assert halves.to_arrow()["half"].to_pylist() == [n / 2 for n in range(3000)]
         assert libraries() == ["pyarrow"]
+
+
+JOB = """
+import sys, time
+
+def map(_, row):
+    time.sleep(0.001 * (row["n"] > 19_500))
+    yield 1 // (row["n"] - params_n()), names_of_caller()
+
+def params_n():
+    import gristmill
+    return int(gristmill.params["n"])
+
+def names_of_caller():
+    return ",".join(sys._getframe(1).f_locals["row"])
+"""
+
+
+def test_a_job_file_gets_the_fields_that_it_reads_and_errors_have_all() -> None:
+    rows = [{"text": f"{n:020}", "n": n} for n in range(20_000)]
+    Path("in.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
+    Path("job.py").write_text(JOB)
+
+    def run(failing: int) -> Any:
+        return gm.run("job.py", "in.jsonl", input_format="json", params={"n": failing}).output
+
+    assert {names for _, names in run(-1).collect()} == {"n"}
+    for failing in (7, 12_345, 19_990):
+        with pytest.raises(ZeroDivisionError) as raised:
+            run(failing).collect()
+        assert raised.value.record == rows[failing]  # type: ignore[attr-defined]

@@ -8,13 +8,14 @@ import os
 import sys
 import types
 import warnings
-from typing import Any, Callable
+from typing import Any, Callable, Iterator
 
 from gristmill._job_file import operators, shadowed_builtins, state, steps
 from gristmill._job_file.counter_names import check_counters
 from gristmill._operators.base import Operator
 from gristmill._operators.chains import Chain, Work
 from gristmill._script.failures import UserError
+from gristmill._script.subscripts import proof_of
 from gristmill._task.shuffle import Grouping
 from gristmill._task.task import Description
 
@@ -99,7 +100,22 @@ class Job:
         return {
             "graph": self.graph.describe() if self.graph else None,
             "arrow": self.takes_arrow(),
+            "reads": dict(self.fields_read()),
         }
+
+    def fields_read(self) -> Iterator[tuple[str, list[str]]]:
+        """For each `map` that provably reads only some fields: STEP/SOURCE, and these fields."""
+        maps = {}
+        if not self.graph and not (self.map_batch or self.shuffle):
+            maps["0/0"] = self.map
+        for number, step in enumerate(self.graph.steps if self.graph else ()):
+            for index, source in enumerate(() if step.map_batch else step.inputs or ()):
+                maps[f"{number}/{index}"] = steps.mapper(step, source)
+
+        for name, function in maps.items():
+            fields = proof_of(function, others=self.user_functions(), has_key=True).fields
+            if fields is not None:
+                yield name, sorted(fields)
 
     def functions_of(self, description: Description) -> tuple[steps.Functions, str]:
         """Returns the functions of a task, and the key that is passed to `map` with each record of

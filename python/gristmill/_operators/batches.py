@@ -21,6 +21,7 @@ from gristmill._operators.ends import End
 from gristmill._script.context import Scope
 from gristmill._script.failures import UserError
 from gristmill._script.values import shown
+from gristmill._task.received import Origins
 from gristmill._task.views import View
 from gristmill._task.writer import Record, Records, Table, UserFunction
 
@@ -59,6 +60,7 @@ class Batches(Operator):
         self.declared = declared or {}
         self.batch: list[Record] = []
         self.tables = Rebatcher(size)
+        self.origins = Origins()
         # The first empty batch. It supplies the columns if the task gets no rows.
         self.empty: Table = None
         self.has_called = False
@@ -67,6 +69,7 @@ class Batches(Operator):
         # Only the chain's first batcher should report progress. Chains are built back to front, so
         # its assignment comes last and wins.
         self.task.position.batcher = self
+        self.task.openings.append(self.origins)
         self.keeps_tables = self.takes_tables and self.out.keeps_tables
         self.keeps_rows = self.out.keeps_cells
 
@@ -76,7 +79,7 @@ class Batches(Operator):
             room = self.size - len(self.batch)
             self.batch.extend(islice(records, room))
             if self.batch and self.tables.pieces:
-                self.call_each(self.tables.take())
+                self.call_tables(self.tables.take())
             if len(self.batch) < self.size:
                 return
             self.send()
@@ -114,8 +117,8 @@ class Batches(Operator):
 
         if self.batch:
             self.send()
-        full_batches = self.tables.add(batch, may_widen)
-        self.call_each(full_batches)
+        self.origins.add(batch, self.task.received)
+        self.call_tables(self.tables.add(batch, may_widen))
 
         if is_borrowed and self.tables.pieces:
             # Copy the rows that stay buffered.
@@ -126,6 +129,13 @@ class Batches(Operator):
         batch = self.batch
         self.batch = []
         self.call_each([batch])
+
+    def call_tables(self, batches: Iterable[Table]) -> None:
+        received = self.task.received
+        for batch in batches:
+            self.task.received = self.origins.take(batch) or received
+            self.call_each([batch])
+        self.task.received = received
 
     def call_each(self, batches: Iterable[Record]) -> None:
         scope = self.task.scope
@@ -150,7 +160,7 @@ class Batches(Operator):
         self.out.write([batch])
 
     def flush(self) -> None:
-        self.call_each(self.tables.take())
+        self.call_tables(self.tables.take())
         if self.batch:
             self.send()
         if not self.has_called:
@@ -436,7 +446,7 @@ class Cast(Batches):
         return arrays
 
     def end_files(self, count: int) -> None:
-        self.call_each(self.tables.take())
+        self.call_tables(self.tables.take())
         if self.batch:
             self.send()
         self.out.end_files(count)

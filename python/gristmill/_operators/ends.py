@@ -62,11 +62,15 @@ class End(Each):
         self.stores_objects = keeps_rows and kind in WITH_OBJECTS
 
     def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
-        if self.has_needed_columns(batch.schema.names):
-            self.out.write_table(batch)
-        else:
+        if not self.has_needed_columns(batch.schema.names):
             # Fall back to rows, which raise the error for the missing column.
-            self.write(as_rows(batch))
+            return self.write(as_rows(batch))
+        if not self.task.received:
+            return self.out.write_table(batch)
+
+        self.out.flush()
+        for head, stream in self.task.received.payloads_of(batch):
+            self.task.streams.write(Up.BATCH, head, stream)
 
     def write_view(self, view: View) -> None:
         streams = self.task.streams

@@ -22,7 +22,7 @@ from gristmill._script.expressions import SUPER, Symbol, Use, summary_of
 from gristmill._script.literals import literal_fields
 from gristmill._script.reach import Reach
 from gristmill._script.references import is_user_function
-from gristmill._script.scopes import Lookups, Scope, is_plain
+from gristmill._script.scopes import OPAQUE, Lookups, Scope, is_plain
 
 FRAME_ACCESS = {"_getframe", "currentframe", "f_locals"}
 # Code that uses one of these names can access a variable dynamically, so the analysis gives up.
@@ -61,19 +61,21 @@ def proof_of(
     *,
     is_batch: bool = False,
     others: Iterable[object] = (),
+    has_key: bool = False,
 ) -> Proof:
     """Proves which fields a function reads.
 
     With `arguments`, the function is a class that is built from them, and its instance is called.
     With `is_batch`, the argument is a frame, a RecordBatch or a dict of arrays.
     `others` are the job's other functions, which might rebind a name that this one uses.
+    With `has_key`, the row is its second argument.
     """
-    if type(function) is operator.itemgetter:
+    if type(function) is operator.itemgetter and not has_key:
         return proof_of_itemgetter(function)
 
     prover = Prover([function, arguments, *others], is_batch)
     try:
-        fields = prover.prove(function, arguments)
+        fields = prover.prove(function, arguments, [OPAQUE, ROW] if has_key else [ROW])
     except Obstacle as obstacle:
         return Proof(None, str(obstacle), False)
     except Exception as error:
@@ -117,13 +119,14 @@ class Prover:
     def reach(self) -> Reach:
         return Reach(self.roots)
 
-    def prove(self, function: Any, arguments: Any) -> frozenset[str]:
+    def prove(self, function: Any, arguments: Any, given: list[object]) -> frozenset[str]:
+        """`arguments` are those of a class, and `given` those of the call."""
         if arguments is not None and isinstance(function, type):
             if not is_plain(function):
                 raise Obstacle("its class has a base from a library, or computes its attributes")
             function = self.lookups.instance_of(function, *arguments)
 
-        first = self.lookups.scope_of(function, [ROW], {})
+        first = self.lookups.scope_of(function, given, {})
         if first is None:
             raise Obstacle("it is not a plain Python function")
 

@@ -12,7 +12,7 @@ from itertools import chain
 from time import perf_counter
 from typing import Any, Iterable, Iterator
 
-from gristmill._codec import libraries
+from gristmill._codec import arrow, libraries
 from gristmill._codec.cells import (
     JSON,
     as_array,
@@ -40,7 +40,7 @@ from gristmill._script.values import IMMUTABLE, PLAIN, shown
 from gristmill._task.frames import MARSHAL_VERSION, Up
 from gristmill._task.pairs import checked_pair
 from gristmill._task.position import Position
-from gristmill._task.received import NO_HELD_COLUMNS, Received, payloads_of
+from gristmill._task.received import NO_HELD_COLUMNS
 from gristmill._task.streams import Bytes, Streams
 from gristmill._task.views import Row, encoded
 from gristmill._task.writer import Table, Writer
@@ -82,17 +82,13 @@ class Output(Writer):
     n = 0
     # Whether keys are only sorted, and never compared for equality.
     sorts = False
-    # Set while the task processes a batch that the program holds.
-    received: Received | None = None
 
     def __init__(self, streams: Streams) -> None:
         self.streams = streams
 
     def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
-        self.flush()
-        payloads = self.received.payloads_of(batch) if self.received else payloads_of(batch)
-        for head, stream in payloads:
-            self.streams.write(Up.BATCH, head, stream)
+        for stream in arrow.streams_of(batch):
+            self.write_stream(stream)
 
     def write_stream(self, stream: Bytes) -> None:
         """Flushes pending output, then sends a batch in Arrow's IPC format."""

@@ -8,40 +8,52 @@ from __future__ import annotations
 
 import functools
 import struct
-from itertools import count
-from typing import TYPE_CHECKING, Iterator, Optional, Tuple
+import sys
+from itertools import chain, count
+from typing import TYPE_CHECKING, Iterator, NamedTuple, Optional, Sequence, Tuple
 
 from gristmill._codec import arrow
 
 if TYPE_CHECKING:
     import pyarrow as pa
 
-COUNT = struct.Struct("<I")
-NO_HELD_COLUMNS = COUNT.pack(0)
-# A column's position in the table, the held batch, the column in that batch, and its first row.
-HELD_COLUMN = struct.Struct("<IIII")
+NO_HELD_COLUMNS = bytes(4)
+# Maximum bytes of batches that the program holds only so that their columns need not come back.
+MAX_HELD_BYTES = 32 << 20
 # The address of each buffer of an array.
 Addresses = Tuple[Optional[int], ...]
-# The parts of a frame's payload.
-Payload = Tuple[bytes, "pa.Buffer"]
+
+
+class Span(NamedTuple):
+    """Consecutive rows of the batch that the program holds under `number`."""
+
+    number: int
+    start: int
+    length: int
+
+
+def spans_within(spans: Sequence[Span], start: int, length: int) -> list[Span]:
+    """The parts of `spans` that hold these of their rows."""
+    found = []
+    for span in spans:
+        first = max(start, 0)
+        end = min(start + length, span.length)
+        if first < end:
+            found.append(Span(span.number, span.start + first, end - first))
+        start -= span.length
+    return found
 
 
 def addresses_of(array: pa.Array) -> Addresses:
     return tuple([None if buffer is None else buffer.address for buffer in array.buffers()])
 
 
-def payloads_of(batch: pa.RecordBatch) -> Iterator[Payload]:
-    """The frames for a table with all its columns."""
-    for stream in arrow.streams_of(batch):
-        yield NO_HELD_COLUMNS, stream
-
-
 class Received:
-    """The batch of the current frame, which the program holds under `number`."""
+    """A batch whose rows the program holds, as these spans."""
 
-    def __init__(self, number: int, batch: pa.RecordBatch) -> None:
-        self.number = number
+    def __init__(self, batch: pa.RecordBatch, spans: Sequence[Span]) -> None:
         self.batch = batch
+        self.spans = spans
 
     @functools.cached_property
     def indexes(self) -> dict[Addresses, int]:
@@ -61,10 +73,10 @@ class Received:
             return None
 
         own_field = self.batch.field(index).with_name(field.name)
-        start = column.offset
+        start = column.offset - self.batch[index].offset
         if not own_field.equals(field, check_metadata=True):
             return None
-        if start + len(column) > len(self.batch):
+        if not 0 <= start < start + len(column) <= len(self.batch):
             return None
 
         # The parts of a nested column may begin elsewhere in the same buffers.
@@ -73,7 +85,8 @@ class Received:
             return None
         return index, start
 
-    def payloads_of(self, batch: pa.RecordBatch) -> Iterator[Payload]:
+    def payloads_of(self, batch: pa.RecordBatch) -> Iterator[tuple[bytes, pa.Buffer]]:
+        """The frames for a table, each as its head and its stream."""
         import pyarrow
 
         fields = list(batch.schema)
@@ -87,18 +100,56 @@ class Received:
                 fields[position] = pyarrow.field(field.name, placeholder.type)
                 columns[position] = placeholder
 
-        if not held:
-            yield from payloads_of(batch)
-            return
-
         schema = pyarrow.schema(fields, batch.schema.metadata)
         others = pyarrow.RecordBatch.from_arrays(columns, schema=schema)
 
         # Cut it as if all columns travelled, which they do if a helper has made the call.
         rows = arrow.rows_per_stream(batch)
         for first_row, stream in zip(count(step=rows), arrow.streams_of(others, rows)):
-            entries = [
-                HELD_COLUMN.pack(position, self.number, index, start + first_row)
-                for position, index, start in held
-            ]
-            yield COUNT.pack(len(entries)) + b"".join(entries), stream
+            length = min(rows, len(batch) - first_row)
+            head = [len(held)]
+            for position, index, start in held:
+                spans = spans_within(self.spans, start + first_row, length)
+                head += (position, index, len(spans), *chain.from_iterable(spans))
+            yield struct.pack(f"<{len(head)}I", *head), stream
+
+
+class Origins:
+    """Follows the rows of received batches while they are regrouped."""
+
+    def __init__(self) -> None:
+        # The spans of the last rows that wait, and their schema. The rows before them are unknown.
+        self.spans: list[Span] = []
+        self.schema: pa.Schema | None = None
+        self.unknown_rows = 0
+        self.bytes_per_row = 0
+
+    def add(self, batch: pa.RecordBatch, received: Received | None) -> None:
+        waiting_rows = sum(span.length for span in self.spans)
+        spans = received.spans if received and received.batch is batch else []
+        is_too_large = waiting_rows * self.bytes_per_row > MAX_HELD_BYTES
+        has_same_schema = self.schema is not None and batch.schema.equals(self.schema, True)
+        if not spans or is_too_large or not has_same_schema:
+            self.unknown_rows += waiting_rows
+            self.spans = []
+
+        self.spans += spans
+        self.unknown_rows += 0 if spans else len(batch)
+        self.schema = batch.schema
+        self.bytes_per_row = batch.get_total_buffer_size() // len(batch)
+
+    def take(self, batch: pa.RecordBatch) -> Received | None:
+        """Call it for each new batch, in order. None unless the program holds all its rows."""
+        is_known = self.unknown_rows == 0
+        known_rows = max(len(batch) - self.unknown_rows, 0)
+        self.unknown_rows -= len(batch) - known_rows
+
+        spans = spans_within(self.spans, 0, known_rows)
+        self.spans = spans_within(self.spans, known_rows, sys.maxsize)
+        return Received(batch, spans) if is_known else None
+
+    def oldest(self) -> int | None:
+        return self.spans[0].number if self.spans else None
+
+    def restore_whole_row(self, error: BaseException) -> None:
+        """A batch has all its columns."""

@@ -12,6 +12,7 @@ from gristmill._script.failures import Failure
 from gristmill._task.figures import Flow
 from gristmill._task.frames import Up
 from gristmill._task.position import Cursor, Deferring, Position
+from gristmill._task.received import Received
 from gristmill._task.streams import Streams
 
 
@@ -81,7 +82,7 @@ class TooManySkipped(BaseException):
 
 
 class Opening(Protocol):
-    """An operator that feeds the rows of views to functions (`Open`)."""
+    """Something that refers to the batches that the program holds, such as an `Open`."""
 
     def oldest(self) -> int | None:
         """The number of the first batch that the program must still hold."""
@@ -142,6 +143,8 @@ class Task:
         # The operators that the program may apply itself to the first batches, in chain order.
         self.bypassable: list[Bypassable] = []
         self.limit: Limit | None = None
+        # Set while it processes a batch whose rows the program holds.
+        self.received: Received | None = None
         # Whether it only makes some calls for a task of another interpreter.
         self.is_helper = False
         # For each window of a Dataset: returns what has passed through its functions so far.

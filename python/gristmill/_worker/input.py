@@ -26,13 +26,14 @@ from gristmill._script.failures import Failure, Restart, UserError
 from gristmill._task import figures, profile
 from gristmill._task.frames import HEAD, MARSHAL_VERSION, TICKET, Down, Up
 from gristmill._task.output import Delivered, Lines, Output, Pairs, Rows
-from gristmill._task.received import Received
+from gristmill._task.received import Received, Span
 from gristmill._task.shuffle import Shuffle
 from gristmill._task.streams import Closed, Streams, as_json
 from gristmill._task.task import Description, LimitReached, Task, TooManySkipped
 from gristmill._task.tracebacks import described
 from gristmill._task.views import Source, View
 from gristmill._task.writer import Record
+from gristmill._worker.narrow_records import NarrowRecords
 
 # The header of a frame of rows: its length in the input, and the number of 32-bit offsets that
 # follow.
@@ -274,11 +275,11 @@ class Input:
             return self.write([as_rows(batch)])
 
         if self.description.holds_batches:
-            self.output.received = Received(self.view_count - 1, batch)
+            self.task.received = Received(batch, [Span(self.view_count - 1, 0, len(batch))])
         try:
             self.write([batch])
         finally:
-            self.output.received = None
+            self.task.received = None
 
     def marks(self, data: bytes) -> None:
         self.marked_rows = memoryview(data).cast("I")
@@ -290,11 +291,20 @@ class Input:
     def view(self, data: bytes) -> None:
         view_number = self.view_count - 1
         source = Source.from_frame(view_number, self.content_of(data))
+        if not self.is_dataset:
+            self.narrow_records.open(view_number, source)
+            self.write(source.lists())
+            return self.narrow_records.close_finished()
+
         self.position.expected = source.length
         self.chain.write_view(View.from_source(source))
         self.position.remaining = None
         self.position.count = source.length
         self.end_frame()
+
+    @functools.cached_property
+    def narrow_records(self) -> NarrowRecords:
+        return NarrowRecords(self.task)
 
     def processed_payload(self) -> bytes:
         """The payload of a `PROCESSED` frame: the number of the first batch that is still needed,

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use gristmill_engine::app::Format;
 use gristmill_engine::error::{Error, Message};
 use gristmill_engine::job::sharing::{Offers, Sharing};
 use gristmill_engine::job::{Context, Job, Observer};
@@ -170,6 +171,15 @@ impl Functions {
         Some(if finds_columns { limited.all_or_nothing() } else { limited })
     }
 
+    /// The only fields of JSON that a job file's task needs. A check and a skipped record need whole records.
+    fn fields_of_job_file(&self, attempt: &Attempt<'_>) -> Option<&Vec<String>> {
+        let maps_json = attempt.stage == Stage::Map && attempt.format == Format::Json && !self.reads_pairs();
+        if !maps_json || attempt.skip_bad_records > 0 || !self.file.shares() {
+            return None;
+        }
+        self.file.defined()?.reads.get(&function_name(self.pass.as_ref(), Stage::Map))
+    }
+
     /// Builds the feeder of an attempt. `guard` is `None` when the input is saved to reproduce a failure: that
     /// interpreter will run alone, without helpers.
     fn feeder(&self, attempt: &Attempt<'_>, limited: Option<Limited<'_>>, guard: Option<&Guard<'_>>) -> Feeder {
@@ -178,7 +188,15 @@ impl Functions {
         let shares = self.file.shares() && guard.is_some_and(|guard| !guard.has(Precaution::NoHelpers));
         let isolates = guard.is_some_and(|guard| guard.has(Precaution::Actors));
 
-        let route = self.route(attempt.stage);
+        let mut route = self.route(attempt.stage);
+        if guard.is_some()
+            && room.is_none()
+            && let Some(fields) = self.fields_of_job_file(attempt)
+        {
+            route.takes = Takes::Views;
+            route.reads = Some(fields.clone());
+        }
+
         let Route { takes, reads, operators, end, counts_by_task, keeps_empty, descends, needed, doubts, .. } = route;
         let compress = if let End::Table { compress: Some(name), .. } = &end { name.parse().ok() } else { None };
         let is_last = attempt.stage == Stage::Reduce || attempt.reduces == 0;

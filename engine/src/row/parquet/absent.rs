@@ -134,7 +134,7 @@ impl Batch {
         pub fn cells(self: &Self, usize) -> Result<Vec<Value<'_>>, Message>;
         pub fn column(self: &Self, usize) -> Result<Column<'_>, Message>;
         pub fn plain_column(self: &Self, usize) -> Option<Column<'_>>;
-        pub fn with_columns_replaced(self: &Self, &[(usize, Self, usize)]) -> Result<Self, String>;
+        pub fn with_columns_replaced(self: &Self, &[(usize, Self)]) -> Result<Self, String>;
         pub fn unscaled(self: &Self, usize) -> Option<(Vec<Value<'static>>, u8)>;
         pub fn without_labels_of(self: &Self, &BTreeSet<String>) -> Self;
         pub fn has_unread_columns(self: &Self) -> bool;

@@ -201,19 +201,19 @@ impl Batch {
         })
     }
 
-    /// Replaces some columns, and keeps their names and the batch's metadata. Each entry of `columns` is a position, a
-    /// source batch, and the index of a column in that batch.
+    /// Replaces some columns, and keeps their names and the batch's metadata. Each entry of `columns` is a position, and
+    /// a batch of one column.
     ///
     /// # Errors
     /// Fails if a column is missing, or has another number of rows.
-    pub fn with_columns_replaced(&self, columns: &[(usize, Self, usize)]) -> Result<Self, String> {
+    pub fn with_columns_replaced(&self, columns: &[(usize, Self)]) -> Result<Self, String> {
         guarded(|| {
             let mut fields = self.fields().to_vec();
             let mut arrays = self.arrow.columns().to_vec();
-            for (position, source, n) in columns {
-                let (field, new_field) = fields.get_mut(*position).zip(source.fields().get(*n)).ok_or_else(invalid)?;
+            for (position, source) in columns {
+                let (field, new_field) = fields.get_mut(*position).zip(source.fields().first()).ok_or_else(invalid)?;
                 *field = Field::clone(new_field).with_name(field.name()).into();
-                arrays[*position] = source.arrow.column(*n).clone();
+                arrays[*position] = source.arrow.column(0).clone();
             }
 
             let schema = Schema::new_with_metadata(fields, self.arrow.schema_ref().metadata.clone());

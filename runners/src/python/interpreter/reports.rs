@@ -24,6 +24,8 @@ pub(crate) struct Defined {
     pub(crate) graph: Option<Graph>,
     /// Whether the file takes Arrow batches.
     pub(crate) arrow: bool,
+    /// The fields that a job file's map functions provably read, by `function_name`.
+    pub(crate) reads: BTreeMap<String, Vec<String>>,
     /// For a checkpoint, a digest of each function. The key is `STEP/SOURCE` for the map function of a source, or
     /// `STEP/reduce`.
     pub(crate) fingerprints: BTreeMap<String, String>,
