@@ -206,7 +206,8 @@ def test_the_cluster_removes_what_programs_have_left_a_week_ago(tmp_path: Path) 
 @pytest.mark.one_version
 @pytest.mark.slow
 def test_a_task_that_fills_the_scratch_fails_with_that_cause(tmp_path: Path) -> None:
-    with serving(tmp_path, "small", "--scratch=8MiB"), gm.connect("small", python=PYTHON):
+    # It has room for the code of both jobs, because that of the first is deleted in the background.
+    with serving(tmp_path, "small", "--scratch=20MiB"), gm.connect("small", python=PYTHON):
         with pytest.raises(gm.JobError, match="scratch is full"):
             gm.from_list(range(400), parts=1).map(lambda n: (n, os.urandom(100_000))).group_by_key().count()
         assert gm.from_list([1, 2]).map(abs).count() == 2
