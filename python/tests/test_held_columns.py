@@ -121,3 +121,19 @@ def test_a_job_file_gets_the_fields_that_it_reads_and_errors_have_all() -> None:
         with pytest.raises(ZeroDivisionError) as raised:
             run(failing).collect()
         assert raised.value.record == rows[failing]  # type: ignore[attr-defined]
+
+
+STEP_WITH_DEFAULT = """
+from gristmill import step
+
+def weigh(row, options={"factor": 10}):
+    return [(row.get("key"), row.get("n", 0) * options["factor"])]
+
+steps = [step(map=weigh)]
+"""
+
+
+def test_a_step_whose_map_takes_only_the_value_gets_its_fields() -> None:
+    Path("in.jsonl").write_text('{"key": "a", "n": 2}\n')
+    Path("job.py").write_text(STEP_WITH_DEFAULT)
+    assert gm.run("job.py", "in.jsonl", input_format="json").output.collect() == [("a", 20)]

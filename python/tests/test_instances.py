@@ -57,3 +57,64 @@ def test_a_class_that_asks_for_its_number_gets_an_interpreter_of_its_own(is_hidd
 
     with gm.local(threads=3):
         assert gm.from_list([1]).map(Hidden if is_hidden else Open).collect() == [(0, 3, 1)]
+
+
+def test_a_result_that_an_instance_refills_is_copied() -> None:
+    class Refill:
+        def __init__(self) -> None:
+            self.result = {"n": 0}
+
+        def __call__(self, n: int) -> dict[str, int]:
+            self.result["n"] = n
+            return self.result
+
+    assert gm.from_list(range(12), parts=1).map(Refill, stateful=False).collect() == [{"n": n} for n in range(12)]
+
+
+def test_an_instance_with_a_close_of_its_own_is_closed() -> None:
+    class Log:
+        def __init__(self) -> None:
+            self.file = open("log", "a")  # noqa: SIM115
+            self.close = self.file.close
+
+        def __call__(self, n: int) -> None:
+            self.file.write(f"{n}\n")
+
+    gm.from_list(range(100), parts=4).foreach(Log)
+    assert sorted(map(int, Path("log").read_text().split())) == list(range(100))
+
+
+@pytest.mark.parametrize("change", ["variable", "folder", "environment"])
+def test_other_functions_do_not_notice_a_constructor(change: str) -> None:
+    models: dict[str, list[str]] = {}
+    folder = os.getcwd()
+
+    class Load:
+        def __init__(self, name: str) -> None:
+            if change == "variable":
+                models.setdefault(name, [name])
+            elif change == "folder":
+                os.chdir("/")
+            else:
+                os.environ["LOADED_MODEL"] = name
+
+        def __call__(self, n: int) -> int:
+            return n
+
+    def look(_: int) -> tuple[int, bool, bool]:
+        return len(models), os.getcwd() == folder, "LOADED_MODEL" in os.environ
+
+    loaded = gm.from_list(range(8), parts=4).map(Load, args=("a",)).map(Load, args=("b",))
+    assert loaded.map(look).collect() == [(0, True, False)] * 8
+
+
+def test_a_constructor_counts_nothing() -> None:
+    class Counting:
+        def __init__(self) -> None:
+            gm.counter("instances", "built")
+
+        def __call__(self, n: int) -> int:
+            return n
+
+    data = gm.from_list(range(8), parts=8).map(Counting)
+    assert data.count() == 8 and not data.counters

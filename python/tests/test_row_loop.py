@@ -166,3 +166,41 @@ def test_failed_rows_are_listed_whole_and_in_order(table: gm.Dataset[Any], selec
     expected = [row for row in ROWS if row["n"] % 3 and (row not in failing or row in nulls)]
     assert rows == [{**row, "new": None if row in nulls else odd_text(row)} for row in expected]
     assert [skipped["record"] for skipped in data.skipped] == failing and selected
+
+
+def test_a_lazy_value_keeps_its_row(table: gm.Dataset[Any], selected: list[int]) -> None:
+    lazy = table.with_column("new", lambda row: (row["n"] + step for step in (0, 1)))
+    rows = lazy.with_column("new", lambda row: sum(row["new"])).collect()
+    assert [row["new"] for row in rows] == [2 * n + 1 for n in range(7000)] and selected
+
+
+def test_the_arguments_of_a_class_may_change_a_cell(table: gm.Dataset[Any]) -> None:
+    class Apply:
+        function: Any = None
+
+        def __init__(self, function: Any) -> None:
+            self.function = function
+
+        def __call__(self, row: Any) -> Any:
+            return self.function(row["items"])
+
+    rows = table.with_column("last", Apply, args=(lambda items: items.pop(),)).collect()
+    assert rows == [{**row, "items": [row["n"]], "last": 1} for row in ROWS]
+
+
+def test_functions_that_share_a_variable_get_rows(table: gm.Dataset[Any], selected: list[int]) -> None:
+    current = None
+
+    def remember(row: Any) -> bool:
+        nonlocal current
+        current = row["n"]
+        return True
+
+    rows = table.filter(remember).with_column("new", lambda _: current).collect()
+    assert [row["new"] for row in rows] == list(range(7000)) and not selected
+
+
+def test_a_held_row_fails_before_a_later_call() -> None:
+    rows = gm.from_list(range(100), parts=1).map(lambda n: {"cells": [range if n == 50 else 1, 1 / (n - 51)]})
+    with pytest.raises(gm.JobError, match="cannot write"):
+        rows.write_json("out")

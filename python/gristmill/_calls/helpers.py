@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections import deque
 from itertools import chain, islice
 from time import perf_counter, process_time
-from typing import Callable, Iterable, Iterator, Mapping, NamedTuple, Sequence
+from typing import Callable, Iterable, Iterator, NamedTuple, Sequence
 
 from gristmill._calls import opened, tables
 from gristmill._calls.attempts import Attempts
@@ -45,7 +45,6 @@ from gristmill._script.user_warnings import note
 from gristmill._script.values import IMMUTABLE
 from gristmill._task import figures, profile
 from gristmill._task.frames import TICKET, Answer, Site, Up
-from gristmill._task.position import Place
 from gristmill._task.selections import Selection
 from gristmill._task.task import Task
 from gristmill._task.writer import Record, Records, UserFunction, Writer
@@ -420,17 +419,24 @@ class Helpers(Window):
             rest = chain(taken_back, rest)
         return Outcome(results, tally, failure, rest=rest)
 
-    def compute(self, piece: Piece, places: Mapping[int, Place]) -> Reply:
-        """Makes the calls of a piece, until one fails or the reply is full."""
+    def compute(self, piece: Piece, pending: Pending) -> Reply:
+        """Makes the calls of a piece, until one fails or the reply is full.
+
+        `pending` locates its records in the task's input. A helper's is empty.
+        """
         outcomes: list[Outcome] = []
         evidence_of_state = None
         size = 0
-        current = self.task.position.current
+        position = self.task.position
+        current = position.current
+        piece_position = position.piece_position
+        offsets = dict(zip(map(id, pending.items), pending.offsets))
         self.build_instance()
         started = perf_counter()
         for item in piece.items:
-            place = places.get(id(item))
-            place_before = self.move_cursor(place)
+            if offsets:
+                position.piece_position = (offsets[id(item)], pending.progress)
+            place_before = self.move_cursor(pending.places.get(id(item)))
             record = unpacked(item.data)
             outcome, evidence_of_state = self.call(record, item)
             self.move_cursor(place_before)
@@ -444,7 +450,8 @@ class Helpers(Window):
                 break
 
         seconds = perf_counter() - started
-        self.task.position.current = current
+        position.current = current
+        position.piece_position = piece_position
         times = profile.take()
         evidence_of_state = evidence_of_state or self.watch.evidence(is_final=True)
         return Reply(outcomes, seconds, times, evidence_of_state, figures.take())
@@ -452,7 +459,7 @@ class Helpers(Window):
     def help(self, piece: bytes) -> None:
         self.task.is_helper = True
         try:
-            reply = self.compute(piece_of(piece), places={})
+            reply = self.compute(piece_of(piece), Pending(number=0))
         except Restart:
             reply = Reply.empty()
 
@@ -667,7 +674,7 @@ class Helpers(Window):
         if answer.kind is Answer.TAKE_BACK:
             pending.outcomes = deque()
             if pending is not self.pending[0]:
-                reply = self.compute(Piece(pending.unsaved()), pending.places)
+                reply = self.compute(Piece(pending.unsaved()), pending)
                 self.receive(pending, reply)
         elif answer.kind is Answer.OUTCOMES:
             self.receive(pending, reply_of(answer.payload))

@@ -26,6 +26,8 @@ BOUNDS = {"concurrency": (1, 10_000), "interpreters": (1, 256), "retries": (0, 1
 # Maximum calls in flight per interpreter for a sync function. Each call takes a thread.
 MAX_THREADS = 1000
 MAX_TIMEOUT = 86_400
+# A class whose code has one of these names gets interpreters of its own.
+PROCESS_NAMES = {"interpreter", "environ", "putenv", "chdir"}
 
 
 class Options(TypedDict, total=False):
@@ -251,9 +253,9 @@ def declared_state(method: str, options: Options) -> bool | None:
     return True
 
 
-def asks_for_interpreter(cls: type) -> bool:
-    """Whether a class may call `gm.interpreter`. A task that finds out later has to restart."""
-    return "interpreter" in References([cls]).names
+def needs_own_process(cls: type) -> bool:
+    """Whether a class may call `gm.interpreter`, or change the settings of its process."""
+    return not PROCESS_NAMES.isdisjoint(References([cls]).names)
 
 
 def call_of(
@@ -319,7 +321,7 @@ def function_of(
 
     needs_actors = bool(concurrency or interpreters or options.get("timeout"))
     if arguments:
-        needs_actors = needs_actors or bool(options.get("keep")) or asks_for_interpreter(function)
+        needs_actors = needs_actors or bool(options.get("keep")) or needs_own_process(function)
     if not interpreters:
         interpreters = 1 if concurrency else None
 

@@ -110,7 +110,8 @@ class Job:
             maps["0/0"] = self.map
         for number, step in enumerate(self.graph.steps if self.graph else ()):
             for index, source in enumerate(() if step.map_batch else step.inputs or ()):
-                maps[f"{number}/{index}"] = steps.mapper(step, source)
+                mapper = steps.mapper(step, source)
+                maps[f"{number}/{index}"] = mapper and with_two(mapper, with_value)
 
         for name, function in maps.items():
             fields = proof_of(function, others=self.user_functions(), has_key=True).fields

@@ -117,7 +117,9 @@ class Batches(Operator):
 
         if self.batch:
             self.send()
-        self.origins.add(batch, self.task.received)
+        # Rows that wait for a later batcher would keep all further input in the program.
+        is_first = self.task.position.batcher is self
+        self.origins.add(batch, self.task.received if is_first else None)
         self.call_tables(self.tables.add(batch, may_widen))
 
         if is_borrowed and self.tables.pieces:

@@ -12,7 +12,7 @@ from typing import Iterator, Sequence
 from gristmill._calls.function import FLAT
 from gristmill._codec.detached import Copier
 from gristmill._operators.base import Each, Operator
-from gristmill._script.effects import effects_of
+from gristmill._script.effects import Effects, effects_of
 from gristmill._task.output import Rows
 from gristmill._task.views import View
 from gristmill._task.writer import Records, Table, UserFunction, Writer
@@ -79,7 +79,7 @@ def positions_of_copies(operators: Sequence[Operator], out: Writer) -> Iterator[
             may_change = False
             continue
 
-        for effects in map(effects_of, functions_of(link)):
+        for effects in effects_in(link):
             are_shared |= effects.keeps or (is_flat and effects.is_lazy)
             may_change |= are_shared and effects.changes
         are_shared |= repeats_objects
@@ -91,6 +91,18 @@ def has_several_results(operator: Operator) -> bool:
     if isinstance(operator, Each):
         return operator.resizes and not operator.takes_views
     return bool(getattr(operator, "may_share_results", False))
+
+
+def effects_in(operator: Operator) -> list[Effects]:
+    """The effects of each of its functions."""
+    options = operator.function_with_options
+    if not (options and options.arguments):
+        return [effects_of(function) for function in functions_of(operator)]
+
+    # The instance outlives each call, and may hold its arguments.
+    arguments, keywords = options.arguments
+    effects = effects_of((options.call, *arguments, *keywords.values()))
+    return [effects._replace(keeps=True)]
 
 
 def functions_of(operator: Operator) -> Sequence[UserFunction]:

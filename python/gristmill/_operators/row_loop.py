@@ -1,6 +1,6 @@
 """The loop that calls a function on the rows of a selection.
 
-For each row it fills the argument, makes the call and keeps the value. It reads the clock for
+For each row it builds the argument, makes the call and keeps the value. It reads the clock for
 several rows together, and finds the row of a failure afterwards.
 """
 
@@ -23,12 +23,10 @@ from gristmill._task.writer import UserFunction
 CALLS_PER_CHECK = 32
 # Maximum columns of a selection, and the number of their widths whose loops are cached.
 MAX_COLUMNS = 64
-# The functions of a selection neither change nor keep their argument, so one dictionary will do.
 LOOP = """
 def call_all(rows, function, settle, values, immutable, {names}):
-    row = {{}}
-    for {targets} in rows:
-        value = function(row)
+    for {cells} in rows:
+        value = function({{{items}}})
         values.append(value if type(value) in immutable else settle(value))
 """
 # Turns a value that is mutable or awaitable into the one to keep, before the next call.
@@ -38,8 +36,9 @@ Settle = Callable[[Any], Any]
 @functools.lru_cache(maxsize=MAX_COLUMNS)
 def compile_loop(width: int) -> Callable[..., None]:
     names = [f"name{n}" for n in range(width)]
-    targets = ", ".join(f"row[{name}]" for name in names) or "_"
-    source = LOOP.format(names=", ".join(names), targets=targets)
+    cells = [f"cell{n}" for n in range(width)]
+    items = ", ".join(f"{name}: {cell}" for name, cell in zip(names, cells))
+    source = LOOP.format(names=", ".join(names), cells=", ".join(cells) or "_", items=items)
 
     # Tracebacks and profiles must take the loop for a part of this module.
     namespace: dict[str, Any] = {"__name__": __name__}

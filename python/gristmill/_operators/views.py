@@ -22,9 +22,8 @@ from gristmill._codec.columns import next_rows, rows_per_list
 from gristmill._codec.detached import detached
 from gristmill._operators.base import Beginning, Operator
 from gristmill._operators.ends import WithKeys
-from gristmill._operators.handover import functions_of
+from gristmill._operators.handover import effects_in
 from gristmill._operators.row_loop import MAX_COLUMNS
-from gristmill._script.effects import effects_of
 from gristmill._script.failures import Forwarded, UserError
 from gristmill._script.values import IMMUTABLE
 from gristmill._task import raised
@@ -177,16 +176,16 @@ class Open(Beginning):
             self.check_reads()
 
             take_selections = all(operator.takes_selections for operator in self.operators)
-            self.may_select = take_selections and close.are_read_only
+            self.may_select = take_selections and close.are_read_only and self.cursor.is_narrow
             if close.are_read_only and not isinstance(close, Release):
                 self.check_effects(self.cursor)
 
     def check_effects(self, cursor: Cursor) -> None:
-        functions = [function for link in self.operators for function in functions_of(link)]
-        cursor.may_change = any(effects_of(function).changes for function in functions)
+        of_functions = [effects for link in self.operators for effects in effects_in(link)]
+        cursor.may_change = any(effects.changes for effects in of_functions)
 
         # A selection goes through one function after the other, which they might then notice.
-        if cursor.may_change and len(functions) > 1:
+        if cursor.may_change and len(of_functions) > 1:
             self.may_select = False
 
     def check_reads(self) -> None:

@@ -126,9 +126,11 @@ def building() -> Iterator[None]:
     before = running
     running = None
     is_building = True
+    counts = TOP_LEVEL_SCOPE.counts.copy()
     try:
         yield
     finally:
+        TOP_LEVEL_SCOPE.reset(counts)
         running = before
         is_building = False
 

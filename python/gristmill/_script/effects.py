@@ -59,7 +59,7 @@ CONSTRUCTORS = ("__init__", "__post_init__")
 
 
 class Effects(NamedTuple):
-    # Whether it may change any object in place.
+    # Whether it may change any object in place, or a variable that others see.
     changes: bool
     # Whether it may reach a mutable object that outlives the call, other than its argument.
     keeps: bool
@@ -192,9 +192,10 @@ def summary_of(outer: types.CodeType) -> Code:
             elif operation in ("LOAD_GLOBAL", "LOAD_NAME"):
                 globals_.add(instruction.argval)
 
-            changes |= changes_object(instruction)
-            keeps |= operation in ("STORE_GLOBAL", "STORE_ATTR")
-            keeps |= operation == "STORE_DEREF" and instruction.argval in outer.co_freevars
+            is_nonlocal = operation == "STORE_DEREF" and instruction.argval in outer.co_freevars
+            rebinds = is_nonlocal or operation == "STORE_GLOBAL"
+            changes |= rebinds or changes_object(instruction)
+            keeps |= rebinds or operation == "STORE_ATTR"
 
     is_lazy |= not (attributes | globals_).isdisjoint(("map", "filter", "starmap", "accumulate"))
     return Code(Effects(changes, keeps, is_lazy), frozenset(attributes), frozenset(globals_))

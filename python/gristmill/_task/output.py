@@ -276,6 +276,14 @@ class Rows(Output):
         self.latest_names: tuple[str, ...] | None = None
 
     def write(self, pairs: Iterable[Any]) -> None:
+        try:
+            self.add_all(pairs)
+        except Exception:
+            # A held row is earlier, so its error comes first.
+            self.pack_held()
+            raise
+
+    def add_all(self, pairs: Iterable[Any]) -> None:
         cells = self.cells
         are_plain = PLAIN.issuperset
         can_wait = TAGGED_LATER.issuperset
