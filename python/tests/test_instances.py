@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import csv
 import os
 from pathlib import Path
 from typing import Any
@@ -118,3 +119,24 @@ def test_a_constructor_counts_nothing() -> None:
 
     data = gm.from_list(range(8), parts=8).map(Counting)
     assert data.count() == 8 and not data.counters
+
+
+@pytest.mark.parametrize("method", ["map", "foreach"])
+def test_what_an_instance_writes_arrives_without_close(method: str) -> None:
+    class Log:
+        def __init__(self) -> None:
+            self.writer: Any = self.open() if method == "map" else None
+
+        def open(self) -> Any:
+            return csv.writer(open("log", "a"))  # noqa: SIM115
+
+        def __call__(self, n: int) -> None:
+            self.writer = self.writer or self.open()
+            self.writer.writerow([n])
+
+    numbers = gm.from_list(range(100), parts=4)
+    if method == "map":
+        numbers.map(Log).count()
+    else:
+        numbers.foreach(Log)
+    assert sorted(map(int, Path("log").read_text().split())) == list(range(100))

@@ -321,6 +321,8 @@ def function_of(
 
     needs_actors = bool(concurrency or interpreters or options.get("timeout"))
     if arguments:
+        # An instance for `foreach` may buffer its effects, so it must be freed before the job ends.
+        needs_actors = needs_actors or method == "foreach"
         needs_actors = needs_actors or bool(options.get("keep")) or needs_own_process(function)
     if not interpreters:
         interpreters = 1 if concurrency else None

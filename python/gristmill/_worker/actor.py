@@ -66,6 +66,14 @@ def keeping_classes() -> Iterator[None]:
 
 
 def serve(streams: Streams, program_of: Callable[[str | None], Program], role: Role) -> None:
+    # The instance is freed on return. That flushes its files, so it must come before `DONE`.
+    plan = serve_pieces(streams, program_of, role)
+    process.flush_prints()
+    streams.write_notes(plan.name)
+    streams.write(Up.DONE)
+
+
+def serve_pieces(streams: Streams, program_of: Callable[[str | None], Program], role: Role) -> Plan:
     global last_service
 
     def send(ticket: int, replies: Iterator[tuple[Reply, bool]]) -> None:
@@ -137,6 +145,4 @@ def serve(streams: Streams, program_of: Callable[[str | None], Program], role: R
     actor.release()
     profile.pause()
     streams.progress = None
-    process.flush_prints()
-    streams.write_notes(plan.name)
-    streams.write(Up.DONE)
+    return plan
