@@ -121,22 +121,21 @@ def test_a_constructor_counts_nothing() -> None:
     assert data.count() == 8 and not data.counters
 
 
-@pytest.mark.parametrize("method", ["map", "foreach"])
-def test_what_an_instance_writes_arrives_without_close(method: str) -> None:
-    class Log:
+@pytest.mark.parametrize("opens_late", [False, True])
+def test_what_an_instance_writes_arrives_without_close(opens_late: bool) -> None:
+    class Early:
         def __init__(self) -> None:
-            self.writer: Any = self.open() if method == "map" else None
-
-        def open(self) -> Any:
-            return csv.writer(open("log", "a"))  # noqa: SIM115
+            self.writer = csv.writer(open("log", "a"))  # noqa: SIM115
 
         def __call__(self, n: int) -> None:
-            self.writer = self.writer or self.open()
             self.writer.writerow([n])
 
-    numbers = gm.from_list(range(100), parts=4)
-    if method == "map":
-        numbers.map(Log).count()
-    else:
-        numbers.foreach(Log)
+    class Late:
+        writer: Any = None
+
+        def __call__(self, n: int) -> None:
+            self.writer = self.writer or csv.writer(open("log", "a"))  # noqa: SIM115
+            self.writer.writerow([n])
+
+    gm.from_list(range(100), parts=4).map(Late if opens_late else Early, stateful=False).count()
     assert sorted(map(int, Path("log").read_text().split())) == list(range(100))

@@ -18,6 +18,7 @@ from gristmill._dataset.value_rules import rule_of_rows
 from gristmill._plan.captures import FunctionCapture, References, is_async
 from gristmill._plan.class_arguments import check_arguments, has_callable_instances
 from gristmill._plan.nodes import Call
+from gristmill._script.references import methods_of
 
 # Default number of calls in flight per machine for an async function.
 CONCURRENCY = 16
@@ -254,8 +255,15 @@ def declared_state(method: str, options: Options) -> bool | None:
 
 
 def needs_own_process(cls: type) -> bool:
-    """Whether a class may call `gm.interpreter`, or change the settings of its process."""
-    return not PROCESS_NAMES.isdisjoint(References([cls]).names)
+    """Whether a class may call `gm.interpreter`, change the settings of its process, or open a
+    file in a call. Only an actor frees its instance, and so flushes that file.
+    """
+    if not PROCESS_NAMES.isdisjoint(References([cls]).names):
+        return True
+
+    methods = [method for base in cls.__mro__ for method in methods_of(base)]
+    later_methods = [method for method in methods if method.__name__ != "__init__"]
+    return "open" in References(later_methods).names
 
 
 def call_of(
