@@ -130,11 +130,13 @@ def test_what_an_instance_writes_arrives_without_close(opens_late: bool) -> None
         def __call__(self, n: int) -> None:
             self.writer.writerow([n])
 
+    create = os.open
+
     class Late:
         writer: Any = None
 
         def __call__(self, n: int) -> None:
-            self.writer = self.writer or csv.writer(open("log", "a"))  # noqa: SIM115
+            self.writer = self.writer or csv.writer(os.fdopen(create("log", os.O_WRONLY | os.O_APPEND | os.O_CREAT), "a"))
             self.writer.writerow([n])
 
     gm.from_list(range(100), parts=4).map(Late if opens_late else Early, stateful=False).count()

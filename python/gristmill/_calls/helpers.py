@@ -102,7 +102,7 @@ class Stage(NamedTuple):
     """Adjacent stateless operators, which a helper runs together."""
 
     apply: Callable[[Records], Records]
-    # None if its calls must alternate with those of other functions as in a plain loop.
+    # Like `apply`, for many rows at once. None if each row must pass all functions before the next.
     apply_to_selections: Callable[[Iterable[Selection]], Iterable[Selection]] | None
     functions: Sequence[UserFunction]
     watch: Watch

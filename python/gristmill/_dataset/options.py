@@ -29,6 +29,8 @@ MAX_THREADS = 1000
 MAX_TIMEOUT = 86_400
 # A class whose code has one of these names gets interpreters of its own.
 PROCESS_NAMES = {"interpreter", "environ", "putenv", "chdir"}
+# So does a class that has one of these outside of its constructor.
+WRITING_NAMES = {"open", "write", "writelines", "writerow", "writerows", "dump", "print"}
 
 
 class Options(TypedDict, total=False):
@@ -255,15 +257,16 @@ def declared_state(method: str, options: Options) -> bool | None:
 
 
 def needs_own_process(cls: type) -> bool:
-    """Whether a class may call `gm.interpreter`, change the settings of its process, or open a
-    file in a call. Only an actor frees its instance, and so flushes that file.
+    """Whether the names in a class's code show that it must not share a task's interpreter.
+
+    That interpreter is killed when the step ends, so it would lose buffered writes.
     """
     if not PROCESS_NAMES.isdisjoint(References([cls]).names):
         return True
 
     methods = [method for base in cls.__mro__ for method in methods_of(base)]
     later_methods = [method for method in methods if method.__name__ != "__init__"]
-    return "open" in References(later_methods).names
+    return not WRITING_NAMES.isdisjoint(References(later_methods).names)
 
 
 def call_of(

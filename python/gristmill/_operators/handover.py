@@ -99,7 +99,7 @@ def effects_in(operator: Operator) -> list[Effects]:
     if not (options and options.arguments):
         return [effects_of(function) for function in functions_of(operator)]
 
-    # The instance outlives each call, and may hold its arguments.
+    # An instance can return one object twice, and can call the arguments of its constructor.
     arguments, keywords = options.arguments
     effects = effects_of((options.call, *arguments, *keywords.values()))
     return [effects._replace(keeps=True)]

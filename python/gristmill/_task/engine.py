@@ -52,6 +52,6 @@ def write_results(streams: Streams, operators: list[EngineOperator], view: bytes
 
 
 def ask(streams: Streams, operation: object, rows: Bytes) -> bytes:
-    """`operation` is an `Operation` of runners/src/python/input/router.rs."""
+    """Has the program apply `operation` to `rows`. See `Operation` in input/router.rs."""
     description = as_json(operation)
     return streams.ask(Up.OPERATE, LENGTH.pack(len(description)), description, rows)

@@ -279,7 +279,7 @@ class Rows(Output):
         try:
             self.add_all(pairs)
         except Exception:
-            # A held row is earlier, so its error comes first.
+            # If a buffered row cannot be written, report that instead: it came before this error.
             self.pack_held()
             raise
 

@@ -51,7 +51,7 @@ class NarrowRecords:
         if type(record) is not dict or not earlier_blocks:
             return
 
-        # A line may hold several records.
+        # Records on the same line have the same offset, so their fields must tell them apart.
         block = earlier_blocks[-1]
         first = bisect_left(block.offsets, offset - block.start)
         end = bisect_left(block.offsets, offset - block.start + 1)
