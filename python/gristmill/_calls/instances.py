@@ -6,10 +6,6 @@ pass, and so frees what the instance has loaded.
 
 from __future__ import annotations
 
-import contextlib
-import os
-import stat
-
 from gristmill._calls.function import Function
 from gristmill._calls.watch import Watched
 from gristmill._script import context, generators, process
@@ -33,13 +29,12 @@ class Instances:
         """Restarts the task with actors if the class turns out to need a process of its own."""
         others = self.watched.of_tasks
         changes_before = others.changes(is_final=True)
-        files_before = files_being_written()
         instance = build(function)
         if not process.is_supervised:
             return instance
 
         advice = "add interpreters=... to its method"
-        if function.close_of(instance) or files_being_written() - files_before:
+        if function.close_of(instance):
             raise Restart("actors", f"an instance must be closed; {advice}")
         if others.changes(is_final=True).keys() != changes_before.keys():
             raise Restart("actors", f"a constructor changes what another function uses; {advice}")
@@ -52,14 +47,3 @@ def build(function: Function) -> UserFunction:
     with context.building(), generators.ignoring_seeds():
         instance: UserFunction = function.call(*arguments, **keywords)
     return instance
-
-
-def files_being_written() -> set[str]:
-    """The descriptors of such files. Their buffers would be lost when the interpreter is ended."""
-    descriptors = set()
-    for entry in os.scandir("/proc/self/fd"):
-        with contextlib.suppress(FileNotFoundError):
-            # The link's own mode shows how the file was opened.
-            if entry.is_file() and entry.stat(follow_symlinks=False).st_mode & stat.S_IWUSR:
-                descriptors.add(entry.name)
-    return descriptors

@@ -18,7 +18,6 @@ from gristmill._dataset.value_rules import rule_of_rows
 from gristmill._plan.captures import FunctionCapture, References, is_async
 from gristmill._plan.class_arguments import check_arguments, has_callable_instances
 from gristmill._plan.nodes import Call
-from gristmill._script.references import methods_of
 
 # Default number of calls in flight per machine for an async function.
 CONCURRENCY = 16
@@ -29,8 +28,6 @@ MAX_THREADS = 1000
 MAX_TIMEOUT = 86_400
 # A class whose code has one of these names gets interpreters of its own.
 PROCESS_NAMES = {"interpreter", "environ", "putenv", "chdir"}
-# So does a class that has one of these outside of its constructor.
-WRITING_NAMES = {"open", "write", "writelines", "writerow", "writerows", "dump", "print"}
 
 
 class Options(TypedDict, total=False):
@@ -256,19 +253,6 @@ def declared_state(method: str, options: Options) -> bool | None:
     return True
 
 
-def needs_own_process(cls: type) -> bool:
-    """Whether the names in a class's code show that it must not share a task's interpreter.
-
-    That interpreter is killed when the step ends, so it would lose buffered writes.
-    """
-    if not PROCESS_NAMES.isdisjoint(References([cls]).names):
-        return True
-
-    methods = [method for base in cls.__mro__ for method in methods_of(base)]
-    later_methods = [method for method in methods if method.__name__ != "__init__"]
-    return not WRITING_NAMES.isdisjoint(References(later_methods).names)
-
-
 def call_of(
     method: str,
     function: Any,
@@ -332,9 +316,8 @@ def function_of(
 
     needs_actors = bool(concurrency or interpreters or options.get("timeout"))
     if arguments:
-        # An instance for `foreach` may buffer its effects, so it must be freed before the job ends.
-        needs_actors = needs_actors or method == "foreach"
-        needs_actors = needs_actors or bool(options.get("keep")) or needs_own_process(function)
+        changes_process = not PROCESS_NAMES.isdisjoint(References([function]).names)
+        needs_actors = needs_actors or changes_process or bool(options.get("keep"))
     if not interpreters:
         interpreters = 1 if concurrency else None
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 import sys
 
+from gristmill._script import open_files
+
 # Whether the program started this interpreter under a supervisor. Otherwise it has a terminal, or
 # is the user's own interpreter.
 is_supervised = False
@@ -21,3 +23,10 @@ def flush_prints() -> None:
         except (AttributeError, OSError, ValueError):
             # The job's code has closed or replaced the stream.
             pass
+
+
+def flush_output() -> None:
+    """Call it before work is reported as done: the interpreter may be killed afterwards."""
+    flush_prints()
+    if is_supervised:
+        open_files.flush()

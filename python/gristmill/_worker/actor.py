@@ -66,9 +66,9 @@ def keeping_classes() -> Iterator[None]:
 
 
 def serve(streams: Streams, program_of: Callable[[str | None], Program], role: Role) -> None:
-    # The instance is freed on return. That flushes its files, so it must come before `DONE`.
+    # The instance is freed on return. That closes its files, so it must come before `DONE`.
     plan = serve_pieces(streams, program_of, role)
-    process.flush_prints()
+    process.flush_output()
     streams.write_notes(plan.name)
     streams.write(Up.DONE)
 

@@ -13,6 +13,8 @@ Environment variables:
 
 from __future__ import annotations
 
+import atexit
+import contextlib
 import gc
 import json
 import os
@@ -20,9 +22,10 @@ import sys
 from typing import Callable
 
 from gristmill._checkpoint import observing
-from gristmill._script import generators, process, user_warnings
+from gristmill._script import garbage, generators, process, user_warnings
 from gristmill._script.context import params
 from gristmill._script.failures import UserError
+from gristmill._script.modules import loaded_user_modules
 from gristmill._task import profile
 from gristmill._task.frames import Up
 from gristmill._task.streams import Closed, Streams, as_json, standard_streams
@@ -71,6 +74,7 @@ def run(path: str, server: Server) -> None:
         from gristmill._worker.plan import load
 
         profile.begin()
+        atexit.register(load.cache_clear)
         program_of = lambda plan_path: load(plan_path or path)  # noqa: E731
     else:
         job, definition = load_job_file(path, server.streams)
@@ -129,6 +133,16 @@ def exit_code_of(error: BaseException) -> int:
     return error.code if isinstance(error.code, int) else 1
 
 
+def free_user_code(server: Server) -> None:
+    """Frees the functions, instances and modules of the user, while libraries are still whole."""
+    server.free_program()
+    for name, _ in loaded_user_modules():
+        del sys.modules[name]
+    garbage.collect_if_due()
+    # Python's own exit would search the libraries' objects for garbage several times.
+    gc.freeze()
+
+
 def main(path: str) -> None:
     debug_socket = os.environ.pop("GRISTMILL_DEBUG", "")
     process.is_supervised = not debug_socket
@@ -149,10 +163,12 @@ def main(path: str) -> None:
         sys.path.insert(1, wheels_folder)
 
     pid = os.getpid()
+    # Handlers run in reverse order, so those of the user's code come first.
+    atexit.register(free_user_code, server)
     try:
         run(path, server)
     except Closed:
-        os._exit(0)
+        return
     except BaseException as error:
         process.flush_prints()
         if os.getpid() != pid:
@@ -162,6 +178,8 @@ def main(path: str) -> None:
         if debug_socket:
             debug(error)
 
+        with contextlib.suppress(OSError):
+            process.flush_output()
         streams.write_warnings()
         failure = server.describe(error, os.path.basename(path))
         streams.write(Up.FAILED, as_json(failure))

@@ -75,6 +75,10 @@ class Server:
             garbage.collect_if_due()
         return program
 
+    def free_program(self) -> None:
+        self.program = None
+        self.input = None
+
     def run(self, program: Program, description: Description, payload: bytes) -> None:
         """Runs a task. `payload` is that of its `TASK` frame."""
         streams = self.streams
@@ -102,7 +106,7 @@ class Server:
                 check()
 
         streams.write_notes(program.name)
-        process.flush_prints()
+        process.flush_output()
         self.input = None
         streams.progress = None
         profile.shuffling = None

@@ -408,6 +408,20 @@ impl Process {
         Failed { what: what + status + advice, words: lines }
     }
 
+    /// Closes the standard input of the process.
+    pub(crate) fn close_input(&mut self) {
+        self.input = None;
+    }
+
+    /// Waits until the process has ended or failed, or until `deadline`. Discards its output.
+    pub(crate) fn wait_until(&mut self, deadline: Instant) {
+        while self.end.is_none() && Instant::now() < deadline {
+            if self.exchange(&[], &mut Vec::new()).is_err() {
+                return;
+            }
+        }
+    }
+
     /// Ends the process and all processes that it started.
     pub(crate) fn kill(&mut self) {
         self.supervisor.end();

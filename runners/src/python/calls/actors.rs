@@ -25,7 +25,7 @@ use super::replies::Reply;
 use crate::python::frame::{self, Answer, Down, Up};
 use crate::python::install::installation::THREADS;
 use crate::python::interpreter::file::{ABORT_TIMEOUT, File};
-use crate::python::interpreter::pool::Interpreter;
+use crate::python::interpreter::pool::{Interpreter, retire};
 use crate::python::interpreter::reports::{Reported, ReportedFailure, failed};
 use crate::python::plan::Limits;
 
@@ -307,7 +307,8 @@ impl Group {
             let Some(piece) = state.take(number, has_others, &self.file.offers) else {
                 state.is_busy.remove(&number);
                 self.changed.notify_all();
-                return;
+                drop(state);
+                return retire(spare);
             };
             state.closing.open(number);
             drop(state);
@@ -440,6 +441,8 @@ impl Actor<'_> {
                         process.begin_attempt();
                     }
                     *spare = Some(interpreter);
+                } else if self.running.is_empty() {
+                    retire([interpreter]);
                 }
                 return Ok(());
             }

@@ -91,7 +91,7 @@ const EMBEDDED: Programs = package!(
         "matching" "narrow_groups" "needs" "nodes" "orders" "origins" "physical" "planner" "probing" "reshaped"
         "reshaping" "routes" "saving" "schema" "script_classes" "sent_values" "shipping" "stateful" "totals" "unsendable";
     "_script/": "__init__" "assignments" "bytecode" "context" "digests" "effects" "expressions" "failures" "garbage" "generators"
-        "holdings" "known_libraries" "literals" "logs" "masking" "memory" "module_values" "modules" "off_path" "process"
+        "holdings" "known_libraries" "literals" "logs" "masking" "memory" "module_values" "modules" "off_path" "open_files" "process"
         "reach" "references" "scopes" "settings" "subscripts" "user_warnings" "values" "variables";
     "_task/": "__init__" "engine" "figures" "frames" "intake" "output" "pairs" "position" "profile" "raised" "received" "selections" "shuffle"
         "source_lines" "streams" "task" "tracebacks" "views" "writer";

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{LazyLock, Mutex};
+use std::time::{Duration, Instant};
 
 use gristmill_engine::error::Message;
 use gristmill_engine::job::Observer;
@@ -14,7 +15,11 @@ use crate::process::folder::Folder;
 use crate::process::session::Process;
 use crate::python::frame::{Up, first};
 
-/// A process that has loaded a job's functions and runs one task at a time. Dropping it also removes its folder.
+/// Longest wait for an interpreter's threads, exit handlers and finalisers.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A process that has loaded a job's functions and runs one task at a time. Dropping it kills it, and removes its
+/// folder. For an idle one, call [`retire`] instead.
 pub(crate) struct Interpreter {
     pub(crate) channel: Channel,
     pub(crate) folder: Folder,
@@ -124,6 +129,19 @@ impl Interpreter {
     }
 }
 
+/// Lets idle interpreters exit as Python does, which closes their files. Then kills what is left of them.
+pub(crate) fn retire(interpreters: impl IntoIterator<Item = Interpreter>) {
+    let mut interpreters = Vec::from_iter(interpreters);
+    for process in interpreters.iter_mut().filter_map(Interpreter::process) {
+        process.close_input();
+    }
+
+    let deadline = Instant::now() + EXIT_TIMEOUT;
+    for process in interpreters.iter_mut().filter_map(Interpreter::process) {
+        process.wait_until(deadline);
+    }
+}
+
 /// A pool of idle interpreters. Each uses memory, so all jobs of this process together keep at most one per core.
 #[derive(Default)]
 pub(crate) struct Pool {
@@ -159,9 +177,7 @@ impl Pool {
 
     /// Ends all idle interpreters.
     pub(crate) fn clear(&self) {
-        while let Some(idle) = self.take() {
-            drop(idle);
-        }
+        retire(std::iter::from_fn(|| self.take()));
     }
 
     /// Like [`Pool::put`], but ignores the limit. Used for a helper's interpreter, which will get its next piece right
@@ -193,7 +209,7 @@ impl Pool {
             let increment_below_limit = |idle| if idle < *CORES { Some(idle + 1) } else { None };
             let counted = IDLE.try_update(Ordering::Relaxed, Ordering::Relaxed, increment_below_limit);
             if counted.is_err() {
-                return;
+                return retire([interpreter]);
             }
         }
         lock(&self.waiting).push(interpreter);
@@ -202,8 +218,6 @@ impl Pool {
 
 impl Drop for Pool {
     fn drop(&mut self) {
-        if !self.is_resident {
-            IDLE.fetch_sub(lock(&self.waiting).len(), Ordering::Relaxed);
-        }
+        self.clear();
     }
 }

@@ -29,7 +29,7 @@ use super::codec::pairs::TOO_LARGE;
 use super::codec::values::Values;
 use super::frame::{self, Frame, HEAD, Up};
 use super::input::feeder::Feeder;
-use super::interpreter::pool::{Channel, Interpreter, Pool};
+use super::interpreter::pool::{Channel, Interpreter, Pool, retire};
 use super::interpreter::reports::{Notes, Precaution, ReportedFailure, failed};
 use super::output::fold::{Emit, Fold};
 use super::output::packer::Packer;
@@ -72,7 +72,7 @@ pub(crate) struct Task<'t> {
     job_observer: &'t dyn Observer,
     /// Returned to the pool if the task succeeds, and killed otherwise.
     interpreter: Option<Interpreter>,
-    /// Whether the interpreter is killed even then: see [`Up::Spent`].
+    /// Whether the interpreter ends even then: see [`Up::Spent`].
     is_spent: bool,
     /// Set while the task does without an interpreter.
     start: Option<Start<'t>>,
@@ -662,7 +662,9 @@ impl Session for Task<'_> {
             let is_helper = self.calls.is_none();
             if is_helper {
                 self.pool.keep(interpreter);
-            } else if !self.is_spent {
+            } else if self.is_spent {
+                retire([interpreter]);
+            } else {
                 self.pool.put(interpreter);
             }
         }
