@@ -46,6 +46,8 @@ pub struct Options {
     /// Evict the parts of an output folder from the page cache as soon as they are on disk. Useful for outputs that are
     /// large compared to the machine's memory.
     pub write_behind: bool,
+    /// Whether the inputs are temporary files that nothing else reads. A job may then remove each after its last use.
+    pub owns_inputs: bool,
     /// Nominal size of a chunk in bytes.
     pub chunk: usize,
     /// Maximum number of bad records to skip, up to 100,000.
@@ -74,6 +76,7 @@ impl Default for Options {
             memory: 1 << 30,
             page_cache: 0,
             write_behind: false,
+            owns_inputs: false,
             chunk: knob!(CHUNK, input / 32),
             skip_bad_records: 0,
             sync: false,

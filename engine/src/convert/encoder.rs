@@ -9,6 +9,7 @@ use super::folders;
 use super::stored::{Ending, FileRecords};
 use crate::codec::Compression;
 use crate::error::Message;
+use crate::format::records;
 use crate::row::columns::Columns;
 use crate::row::parquet::{Layout, Writer};
 use crate::row::{Batch, OutputFormat, Value};
@@ -253,9 +254,11 @@ impl Encoder {
 
     fn close(&mut self, out: &mut Vec<u8>) -> Result<(), String> {
         if let Some((mut file, rows)) = self.file.take() {
+            // Growing it step by step would copy the last row group again.
+            out.reserve(records::escaped_size(file.unwritten_size()));
             file.destination().borrow_from(out);
-            let mut records = file.finish().map_err(|e| e.to_string())?;
-            records.give_back(out);
+            let mut destination = file.finish().map_err(|e| e.to_string())?;
+            destination.give_back(out);
             Ending { columns: self.columns.clone(), rows, compress: self.compress }.write(out);
         }
         Ok(())

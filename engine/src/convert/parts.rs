@@ -229,6 +229,15 @@ impl Parts {
     }
 }
 
+/// Removes converted parts, so that the disk and the page cache need not hold the output twice.
+#[expect(clippy::disallowed_methods, reason = "only jobs on one machine own their inputs")]
+fn remove_files(parts: &[&Input]) {
+    for part in parts {
+        // A part that stays is removed with its folder.
+        let _ = std::fs::remove_file(&part.path);
+    }
+}
+
 /// Saves an error about the rows in `failed`, and returns a placeholder I/O error. If the real error were returned, the
 /// destination would report it as a failure to write the file.
 pub(super) fn save_error(error: Error, failed: &mut Option<Error>) -> io::Error {
@@ -278,8 +287,8 @@ impl Job for Parts {
 
         let output = Output::begin(target, options, &scratch, 0)?;
         let has_rows = inputs.iter().any(|input| input.len > 0 && self.has_rows(&input.name()));
-        let row_inputs = inputs.iter().filter(|input| self.has_rows(&input.name()));
-        let groups = self.groups(&Vec::from_iter(row_inputs.map(|input| input.len)));
+        let row_inputs: Vec<_> = inputs.iter().filter(|input| self.has_rows(&input.name())).collect();
+        let groups = self.groups(&Vec::from_iter(row_inputs.iter().map(|input| input.len)));
         let gathered_bytes = if self.flags.gathers_parts { gather::MAX_BYTES } else { 0 };
         let writers =
             (options.memory / (WRITER_BYTES + gathered_bytes)).clamp(1, context.exec.threads() as u64) as usize;
@@ -298,6 +307,9 @@ impl Job for Parts {
                     if failed.as_ref().is_none_or(|(first, _)| n <= *first) {
                         *failed = Some((n, e));
                     }
+                }
+                if options.owns_inputs {
+                    remove_files(&row_inputs[groups[n].clone()]);
                 }
             }
         });

@@ -72,12 +72,16 @@ pub(crate) fn write_fields([a, b, c, d]: [&[u8]; 4], out: &mut Vec<u8>) {
     }
 }
 
+/// Room for a record of `len` bytes. In random bytes, one of 128 needs an escape. This allows for twice as many.
+pub(crate) fn escaped_size(len: usize) -> usize {
+    len + len / 64 + 1
+}
+
 /// Like [`write_fields`], in a single pass.
 #[inline(never)]
 fn write_long(fields: [&[u8]; 4], out: &mut Vec<u8>) {
     for field in fields {
-        // In random bytes, one of 128 needs an escape. Leave room for twice as many.
-        out.reserve(field.len() + field.len() / 64 + 1);
+        out.reserve(escaped_size(field.len()));
 
         let mut specials = Separators::of([END, ESCAPE], field);
         let mut start = 0;

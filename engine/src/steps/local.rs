@@ -203,6 +203,7 @@ impl Passes<'_> {
         }
         if call.is_last() {
             options.compress = job_options.compress.or(job.compression());
+            options.owns_inputs = call.pass.converts();
         } else {
             options.compress = None;
             options.sync = false;

@@ -270,6 +270,7 @@ impl<W: Write + Send> Writer<W> {
         pub(crate) fn push(self: &mut Self, &[u8]) -> io::Result<()>;
         pub(crate) fn write(self: &mut Self, &Batch) -> io::Result<()>;
         pub(crate) fn size(self: &Self) -> u64;
+        pub(crate) fn unwritten_size(self: &Self) -> usize;
         pub(crate) fn write_rows(self: &mut Self) -> io::Result<()>;
         pub(crate) fn finish(self: Self) -> io::Result<W>;
     }

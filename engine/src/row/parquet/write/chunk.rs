@@ -7,15 +7,17 @@ use std::io::Write;
 
 use bytes::Bytes;
 use parquet::basic::{BoundaryOrder, Compression as Codec, ConvertedType, Encoding, PageType, Type as Physical};
-use parquet::column::page::{CompressedPage, Page, PageWriter as _};
+use parquet::column::page::{CompressedPage, Page};
 use parquet::column::writer::ColumnCloseResult;
 use parquet::errors::Result;
 use parquet::file::metadata::{ColumnChunkMetaData, ColumnIndexBuilder, OffsetIndexBuilder, PageEncodingStats};
-use parquet::file::writer::{SerializedPageWriter, SerializedRowGroupWriter, TrackedWrite};
+use parquet::file::reader::Length as _;
+use parquet::file::writer::SerializedRowGroupWriter;
 use parquet::schema::types::ColumnDescPtr;
 
 use super::bounds::{Bounds, Summary};
 use super::levels::Leaf;
+use super::pages::{HEADER_BYTES, Pages};
 use super::runs;
 use super::values::{Tally, Values};
 
@@ -24,8 +26,6 @@ const PAGE_ROWS: usize = 20_000;
 pub(super) const PAGE_BYTES: usize = 1 << 20;
 /// A page also ends with this many entries. In memory, each takes more bytes than in the page.
 const PAGE_ENTRIES: usize = 1 << 18;
-/// A generous size of a page's header, in bytes.
-const HEADER_BYTES: usize = 64;
 
 pub(super) struct Chunk {
     column: ColumnDescPtr,
@@ -128,11 +128,10 @@ impl Chunk {
         let text_bytes: usize = self.pages.iter().map(|page| page.tally.text_bytes).sum();
         metadata = metadata.set_unencoded_byte_array_data_bytes(has_texts.then_some(text_bytes as i64));
 
-        let mut bytes = TrackedWrite::new(Vec::with_capacity(self.size() + HEADER_BYTES));
-        let mut writer = SerializedPageWriter::new(&mut bytes);
+        let mut pages = Pages::default();
         let mut uncompressed_bytes = 0;
         if let Some(dictionary) = self.dictionary_page()? {
-            let written = writer.write_page(dictionary)?;
+            let written = pages.push(dictionary)?;
             uncompressed_bytes += written.uncompressed_size;
             metadata = metadata.set_dictionary_page_offset(Some(0)).set_data_page_offset(written.bytes_written as i64);
         }
@@ -141,7 +140,7 @@ impl Chunk {
         let mut entries = 0;
         let mut rows_written = 0;
         for DataPage { page, rows, tally, .. } in self.pages {
-            let written = writer.write_page(page)?;
+            let written = pages.push(page)?;
             uncompressed_bytes += written.uncompressed_size;
             entries += i64::from(written.num_values);
             rows_written += rows as u64;
@@ -150,17 +149,16 @@ impl Chunk {
             offset_index.append_unencoded_byte_array_data_bytes(has_texts.then_some(tally.text_bytes as i64));
         }
 
-        let bytes = Bytes::from(bytes.into_inner()?);
+        let bytes_written = pages.len();
         let metadata = metadata
             .set_num_values(entries)
-            .set_total_compressed_size(bytes.len() as i64)
+            .set_total_compressed_size(bytes_written as i64)
             .set_total_uncompressed_size(uncompressed_bytes as i64)
             .build()?;
-        let bytes_written = bytes.len() as u64;
         let offset_index = Some(offset_index.build());
         let close =
             ColumnCloseResult { bytes_written, rows_written, metadata, bloom_filter: None, column_index, offset_index };
-        group.append_column(&bytes, close)
+        group.append_column(&pages, close)
     }
 
     fn dictionary_page(&self) -> Result<Option<CompressedPage>> {

@@ -2,7 +2,7 @@
 //! same on every machine.
 //!
 //! `column` chooses the writer of each column. For the common types, `levels` takes it apart into leaves, and `chunk`
-//! writes each as pages, from `values`, `interner`, `runs` and `bounds`. `categories` detects when a row group must end
+//! writes each as `pages`, from `values`, `interner`, `runs` and `bounds`. `categories` detects when a row group must end
 //! because a dictionary would outgrow its indices. `float_order` keeps files with floats readable for older tools.
 
 mod bounds;
@@ -12,6 +12,7 @@ mod column;
 mod float_order;
 mod interner;
 mod levels;
+mod pages;
 mod runs;
 #[cfg(test)]
 mod tests;
@@ -142,9 +143,14 @@ impl<W: Write + Send> Writer<W> {
     /// An estimate of the file's size in bytes. It is an overestimate, because unfinished pages are counted
     /// uncompressed.
     pub(crate) fn size(&self) -> u64 {
+        (self.file.bytes_written() + self.unwritten_size()) as u64
+    }
+
+    /// The share of [`Writer::size`] that the destination has not got yet.
+    pub(crate) fn unwritten_size(&self) -> usize {
         let encoded: usize = self.columns.iter().map(ColumnWriter::encoded_size).sum();
         let waiting = if self.waiting.is_empty() { 0 } else { self.group_bytes };
-        (self.file.bytes_written() + encoded + waiting + self.rows.len()) as u64
+        encoded + waiting + self.rows.len()
     }
 
     /// Adds an encoded row that has passed [`Layout::check`].
