@@ -9,6 +9,7 @@ from typing import Any, Callable
 
 import gristmill as gm
 import pytest
+from conftest import PATIENCE, script
 from gristmill._task.frames import Up
 from gristmill._task.streams import Streams
 
@@ -137,3 +138,15 @@ def test_a_step_whose_map_takes_only_the_value_gets_its_fields() -> None:
     Path("in.jsonl").write_text('{"key": "a", "n": 2}\n')
     Path("job.py").write_text(STEP_WITH_DEFAULT)
     assert gm.run("job.py", "in.jsonl", input_format="json").output.collect() == [("a", 20)]
+
+
+@pytest.mark.parametrize("format_", [None, "pyarrow"])
+def test_a_limit_ends_a_task_whose_input_is_waiting(format_: str | None) -> None:
+    pq.write_table(pa.table({"text": ["x" * 100] * 100_000}), "in.parquet")
+    code = f"""import time
+def slow(value):
+    time.sleep(0.3)
+    return value["text"]
+print(gm.read_parquet("in.parquet").with_column("copy", slow, format={format_!r}).limit(1).count())"""
+    with script(code) as caller:
+        assert caller.communicate(timeout=PATIENCE)[0] == "1\n"

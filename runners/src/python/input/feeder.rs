@@ -215,6 +215,13 @@ impl Feeder {
         }
     }
 
+    /// How much of `input` to push if there is `room` for so many bytes. Ready-made frames are not cut: a limit may end
+    /// the input at any time, and the interpreter would wait for the rest.
+    pub(crate) fn len_to_take(&self, input: &[u8], room: usize) -> usize {
+        let takes_all = room > 0 && matches!(self.kind, Kind::Frames);
+        if takes_all { input.len() } else { input.len().min(room) }
+    }
+
     /// Adds input, and returns how many bytes were consumed. Records that need no interpreter are appended to `out`.
     ///
     /// # Errors

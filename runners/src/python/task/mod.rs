@@ -596,7 +596,7 @@ impl Session for Task<'_> {
 
         self.begin_input(out)?;
         let is_full = self.feeder.router.held.is_full();
-        let len = input.len().min(self.room());
+        let len = self.feeder.len_to_take(input, self.room());
         let taken = self.feeder.push(&input[..len], out).map_err(failed)?;
         self.taken += taken as u64;
         self.report_census();
