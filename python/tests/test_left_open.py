@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import gzip
+import os
 import subprocess
 import sys
+import threading
+import time
 import zipfile
 from pathlib import Path
 from typing import Any
@@ -52,19 +55,16 @@ def test_a_failed_task_keeps_the_lines_before_its_error() -> None:
 
 @pytest.mark.parametrize("method", ["map", "foreach"])
 def test_an_instance_completes_its_compressed_file_and_its_archive(method: str) -> None:
-    from gzip import open as compressed
-    from os import getpid
-
     class Log:
-        add: Any = None
+        file: Any = None
         archive: Any = None
 
         def __call__(self, n: int) -> None:
-            if not self.add:
-                self.add = getattr(compressed(f"{getpid()}.gz", "wt"), "WRITE".lower())
-                self.archive = zipfile.ZipFile(f"{getpid()}.zip", "w")
+            if not self.file:
+                self.file = gzip.open(f"{os.getpid()}.gz", "wt")  # noqa: SIM115
+                self.archive = zipfile.ZipFile(f"{os.getpid()}.zip", "w")
                 self.itself = self
-            self.add(f"{n}\n")
+            self.file.write(f"{n}\n")
             self.archive.writestr(str(n), "")
 
     logged = getattr(gm.from_list(NUMBERS, parts=4), method)(Log, stateful=False)
@@ -96,16 +96,44 @@ def drain():
     assert numbers_in("*.gz", gzip.open) == NUMBERS
 
 
-def test_the_next_action_closes_the_files_of_the_last() -> None:
-    files: dict[str, Any] = {}
+def test_a_failed_job_completes_the_files_of_all_instances() -> None:
+    class Log:
+        def __init__(self) -> None:
+            self.file = gzip.open(f"{os.getpid()}.gz", "wt")  # noqa: SIM115
 
+        def __call__(self, n: int) -> None:
+            self.file.write(f"{n}\n")
+            Path(f"wrote-{n}").touch()
+            while n or not Path("wrote-1").exists():
+                time.sleep(0.01)
+            raise ZeroDivisionError
+
+    with gm.local(threads=2), pytest.raises(ZeroDivisionError):
+        gm.from_list([0, 1], parts=2).map(Log, stateful=False).count()
+    assert numbers_in("*.gz", gzip.open) == [0, 1]
+
+
+def test_an_instance_is_freed_despite_its_thread_and_may_print(capfd: pytest.CaptureFixture[str]) -> None:
+    class Sender:
+        def __init__(self) -> None:
+            threading.Thread(target=time.sleep, args=(600,)).start()
+
+        def __call__(self, n: int) -> None:
+            pass
+
+        def __del__(self) -> None:
+            print("all is sent")
+
+    gm.from_list([1]).foreach(Sender)
+    assert "an instance: all is sent" in capfd.readouterr().err
+
+
+def test_the_search_for_files_hashes_no_class() -> None:
     def log(n: int) -> None:
-        if not files:
-            files["log"] = gzip.open("log.gz", "wt")  # noqa: SIM115
-            files["cycle"] = files
-        files["log"].write(f"{n}\n")
+        unhashable = type("Meta", (type,), {"__eq__": lambda *_: False})("Odd", (), {})
+        kept[n] = unhashable(), open("log", "a")  # noqa: SIM115
+        kept[n][1].write(f"{n}\n")
 
-    with gm.local(threads=1):
-        gm.from_list(NUMBERS, parts=1).foreach(log, stateful=False)
-        gm.from_list([1]).map(lambda n: n).collect()
-    assert numbers_in("log.gz", gzip.open) == NUMBERS
+    kept: dict[int, Any] = {}
+    gm.from_list([1, 2], parts=1).foreach(log, stateful=False)
+    assert numbers_in("log") == [1, 2]

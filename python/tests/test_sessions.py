@@ -257,3 +257,22 @@ limits = lambda _: list(map(resource.getrlimit, kinds))
 print([own == limits(0) for options in ({}, {"interpreters": 1}) for own in gm.from_list([0]).map(limits, **options)])"""
     with script(code) as caller:
         assert caller.communicate()[0] == "[True, True]\n"
+
+
+@pytest.mark.slow
+def test_ctrl_c_during_a_slow_close_leaves_no_file(monkeypatch: pytest.MonkeyPatch) -> None:
+    os.mkdir("tmp")
+    monkeypatch.setenv("TMPDIR", os.path.abspath("tmp"))
+    code = """import signal, time
+signal.signal(signal.SIGINT, signal.default_int_handler)
+class Slow:
+    def __call__(self, n): return n
+    def close(self):
+        print("closing", file=open("closing", "w"), flush=True)
+        time.sleep(600)
+gm.from_list([1]).map(Slow).count()"""
+    with script(code) as caller:
+        wait_until(Path("closing").exists)
+        caller.send_signal(signal.SIGINT)
+        caller.wait()
+    assert os.listdir("tmp") == []

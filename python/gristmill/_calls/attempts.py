@@ -43,7 +43,7 @@ from gristmill._task.writer import Record, Records, UserFunction
 # retry, and jitter shortens it by up to half.
 BACKOFF = 0.1
 MAX_BACKOFF = 30.0
-JITTER = random.Random()
+JITTER = random.SystemRandom()
 # Seconds that a call may run beyond its time limit before its interpreter exits.
 GRACE = 2.0
 # Maximum compressed size in bytes of a skipped record. A larger record is still reported, but its

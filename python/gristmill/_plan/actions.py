@@ -67,6 +67,8 @@ if TYPE_CHECKING:
 MAX_SKIPPED = 1000
 # The same if `max_failures` bounds them instead. Matches cluster/src/control/limits.rs.
 MAX_SKIPPED_WITH_SHARE = 100_000
+# Libraries that are known to survive a fork. Local interpreters share one import of each.
+FORKABLE_LIBRARIES = {"numpy", "pandas", "pyarrow"}
 
 
 @dataclass
@@ -530,6 +532,9 @@ class Action:
         limited = limited_of(planner, place._cluster)
         description = {**planner.description(), **job_settings, **limited.settings}
         description["version"] = plan.VERSION
+        if not place._cluster:
+            imports = {*planner.imports(), *(references.packages & FORKABLE_LIBRARIES)}
+            description["imports"] = sorted(imports)
         description["reads"] = list(map(self.with_intake, planner.reads, planner.inputs.values()))
         if caption:
             description["caption"] = caption

@@ -129,6 +129,8 @@ class References(Visitor[bool]):
 
         # The modules whose global random generators the functions use.
         self.generators: set[str] = set()
+        # The packages of all modules that they refer to.
+        self.packages: set[str] = set()
         # All names in the code of the functions.
         self.names: set[str] = set()
 
@@ -178,6 +180,9 @@ class References(Visitor[bool]):
             self.captured.append(Captured(cell, name, name))
 
     def enter(self, value: Any, context: bool) -> bool:
+        if type(value) is types.ModuleType:
+            self.packages.add(value.__name__.partition(".")[0])
+
         if type(value) is types.FunctionType and is_user_function(value):
             self.assigned.update(operands(value.__code__, "STORE_GLOBAL", "STORE_ATTR"))
             self.names |= names_in(value.__code__)

@@ -7,8 +7,6 @@ import gc
 import time
 from typing import Iterator
 
-from gristmill._script import open_files
-
 # After a collection, `collect_if_due` lets this multiple of its duration pass.
 PAUSE_FACTOR = 4
 
@@ -16,21 +14,16 @@ next_collection = 0.0
 
 
 def collect_if_due() -> None:
-    """Collects all garbage, unless that would take a large share of the time and close no file.
+    """Collects all garbage, unless that would take a large share of the time.
 
     With a large library loaded, a collection takes longer than a small action.
     """
     global next_collection
     start = time.monotonic()
-    files = open_files.file_objects()
-    if start < next_collection and not files:
+    if start < next_collection:
         return
 
     gc.collect()
-    # The collector would have finalised them in any order, and so lost what they buffer. Now each
-    # is closed after its owner, and before the file that it wraps.
-    files.clear()
-
     end = time.monotonic()
     next_collection = end + PAUSE_FACTOR * (end - start)
 

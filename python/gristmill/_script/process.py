@@ -10,7 +10,7 @@ from gristmill._script import open_files
 # Whether the program started this interpreter under a supervisor. Otherwise it has a terminal, or
 # is the user's own interpreter.
 is_supervised = False
-# The folder for values that do not fit in memory.
+# The folder for values that do not fit in memory. An interpreter sets it when it starts.
 temporary_folder = os.path.abspath(os.environ.get("TMPDIR", "."))
 # The folder that really holds the job's shipped files, to which links lead. Empty outside a job.
 shipped_folder = ""

@@ -5,9 +5,10 @@ from __future__ import annotations
 import codecs
 import json
 import os
+import select
+import signal
 import sys
 import threading
-import time
 from collections import deque
 from typing import Callable, Union
 
@@ -197,12 +198,17 @@ class Streams:
     def start_heartbeats(self) -> None:
         """Starts a thread that sends a heartbeat every `HEARTBEAT_INTERVAL` seconds, provided that
         the task has made progress.
+
+        If the program closes the input during a task, that thread interrupts the task as Ctrl-C
+        would. The input may still hold many records.
         """
+        hangup = select.poll()
+        hangup.register(self.input, select.POLLHUP)
+        main_thread = threading.get_ident()
 
         def send_heartbeats() -> None:
             last_counters = None
-            while True:
-                time.sleep(HEARTBEAT_INTERVAL)
+            while not hangup.poll(HEARTBEAT_INTERVAL * 1000):
                 progress = self.progress
                 if not progress:
                     continue
@@ -213,5 +219,8 @@ class Streams:
                     last_counters = counters
                     self.write(Up.HEARTBEAT, payload)
                     self.write_warnings()
+
+            if self.progress:
+                signal.pthread_kill(main_thread, signal.SIGINT)
 
         threading.Thread(target=send_heartbeats, daemon=True).start()

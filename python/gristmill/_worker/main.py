@@ -3,6 +3,8 @@ plan of a Dataset.
 
 Environment variables:
 - GRISTMILL_PARAMS: the parameters, as JSON.
+- GRISTMILL_TEMPLATE: serve as a `template`.
+- GRISTMILL_IMPORTS: for a template, the path of a plan and the libraries to import, as JSON.
 - GRISTMILL_DEBUG: the descriptor of a socket for the frames, which leaves the terminal to the job's
   code.
 - GRISTMILL_FINGERPRINTS: report the fingerprints of the functions.
@@ -18,11 +20,12 @@ import contextlib
 import gc
 import json
 import os
+import signal
 import sys
-from typing import Callable
+from typing import Callable, NoReturn
 
 from gristmill._checkpoint import observing
-from gristmill._script import garbage, generators, process, user_warnings
+from gristmill._script import generators, open_files, process, user_warnings
 from gristmill._script.context import params
 from gristmill._script.failures import UserError
 from gristmill._script.modules import loaded_user_modules
@@ -74,13 +77,14 @@ def run(path: str, server: Server) -> None:
         from gristmill._worker.plan import load
 
         profile.begin()
-        atexit.register(load.cache_clear)
+        server.forget_programs = load.cache_clear
         program_of = lambda plan_path: load(plan_path or path)  # noqa: E731
     else:
         job, definition = load_job_file(path, server.streams)
         program_of = lambda _: job  # noqa: E731
 
     # A batch has many small objects without cycles, so collect garbage rarely.
+    open_files.find()
     gc.freeze()
     gc.set_threshold(*GC_THRESHOLDS)
 
@@ -89,6 +93,8 @@ def run(path: str, server: Server) -> None:
     # image or batch would need fresh pages.
     bytes(LARGE_BLOCK_BYTES)
 
+    # The heartbeats' thread sends this signal, which the user's shell may have set to be ignored.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     server.streams.start_heartbeats()
     server.streams.write(Up.LOADED, as_json(definition))
     if server.raises:
@@ -133,17 +139,31 @@ def exit_code_of(error: BaseException) -> int:
     return error.code if isinstance(error.code, int) else 1
 
 
-def free_user_code(server: Server) -> None:
-    """Frees the functions, instances and modules of the user, while libraries are still whole."""
+def free_program(server: Server) -> None:
+    """Frees the user's functions and instances, which closes their files."""
+    open_files.find()
     server.free_program()
+    gc.collect()
+
+
+def exit_in_order(server: Server) -> NoReturn:
+    """Exits as Python does, but waits for no thread, and leaves libraries as they are."""
+    free_program(server)
+    atexit._run_exitfuncs()
     for name, _ in loaded_user_modules():
         del sys.modules[name]
-    garbage.collect_if_due()
-    # Python's own exit would search the libraries' objects for garbage several times.
-    gc.freeze()
+    gc.collect()
+    process.flush_output()
+    os._exit(0)
 
 
 def main(path: str) -> None:
+    if "GRISTMILL_TEMPLATE" in os.environ:
+        from gristmill._worker import template
+
+        template.serve()
+
+    process.temporary_folder = os.path.abspath(os.environ.get("TMPDIR", "."))
     debug_socket = os.environ.pop("GRISTMILL_DEBUG", "")
     process.is_supervised = not debug_socket
     if process.is_supervised and "PYTHONBREAKPOINT" not in os.environ:
@@ -163,12 +183,11 @@ def main(path: str) -> None:
         sys.path.insert(1, wheels_folder)
 
     pid = os.getpid()
-    # Handlers run in reverse order, so those of the user's code come first.
-    atexit.register(free_user_code, server)
+    failure = None
     try:
         run(path, server)
     except Closed:
-        return
+        pass
     except BaseException as error:
         process.flush_prints()
         if os.getpid() != pid:
@@ -177,10 +196,15 @@ def main(path: str) -> None:
 
         if debug_socket:
             debug(error)
-
-        with contextlib.suppress(OSError):
-            process.flush_output()
-        streams.write_warnings()
         failure = server.describe(error, os.path.basename(path))
-        streams.write(Up.FAILED, as_json(failure))
-        os._exit(1)
+
+    if failure is None:
+        exit_in_order(server)
+
+    # The program kills this interpreter once it has the failure.
+    with contextlib.suppress(Exception):
+        free_program(server)
+        process.flush_output()
+    streams.write_warnings()
+    streams.write(Up.FAILED, as_json(failure))
+    os._exit(1)

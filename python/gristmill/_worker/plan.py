@@ -198,16 +198,25 @@ class Unpickler(pickle.Unpickler):
         return self.large_values[name]
 
 
+def adopt_process_of(path: str) -> None:
+    """Lets later imports find what the caller of a plan finds. Runs none of the user's code."""
+    with open(path, "rb") as file:
+        read_caller(file)
+
+
+def read_caller(file: IO[bytes]) -> Caller:
+    """Reads the first two pickles of a plan, and adopts the process of a local caller."""
+    check_header(pickle.load(file)[0])
+    caller = Caller(*Unpickler(file, folder="").load())
+    if caller.process:
+        adopt_caller_process(Process(*caller.process))
+    return caller
+
+
 @functools.lru_cache(maxsize=1)
 def load(path: str) -> Plan:
     with open(path, "rb") as file:
-        check_header(pickle.load(file)[0])
-
-        caller_fields = Unpickler(file, folder="").load()
-        caller = Caller(*caller_fields)
-        if caller.process:
-            adopt_caller_process(Process(*caller.process))
-
+        caller = read_caller(file)
         observe_files(caller.variables)
         sys.argv[:] = caller.arguments
         settings.apply(caller.settings)
@@ -253,6 +262,8 @@ def observe_files(variables: Mapping[str, Any]) -> None:
 # All loaded user modules were imported after this time. A module whose file has changed since then
 # may be stale.
 imports_started = time.time()
+# The modules of the template. They are libraries, even if they lie outside of `site-packages`.
+inherited_modules: set[str] = set()
 
 
 @functools.lru_cache(maxsize=1)
@@ -261,7 +272,7 @@ def user_modules(_: tuple[str, ...]) -> dict[str, str]:
 
     The argument is only a cache key, so the search reruns when the loaded modules change.
     """
-    return dict(loaded_user_modules())
+    return {name: file for name, file in loaded_user_modules() if name not in inherited_modules}
 
 
 def adopt_caller_process(process: Process) -> None:

@@ -29,6 +29,8 @@ class Server:
         # The running task. It stays set after an error, so that `describe` can use it.
         self.input: Input | None = None
         self.program: Program | None = None
+        # Empties the cache of whatever loads the programs.
+        self.forget_programs: Callable[[], None] = lambda: None
 
     def serve(self, program_of: Callable[[str | None], Program]) -> None:
         """Serves tasks until a function raises an error, or the stream ends with `Closed`.
@@ -78,6 +80,8 @@ class Server:
     def free_program(self) -> None:
         self.program = None
         self.input = None
+        self.streams.progress = None
+        self.forget_programs()
 
     def run(self, program: Program, description: Description, payload: bytes) -> None:
         """Runs a task. `payload` is that of its `TASK` frame."""

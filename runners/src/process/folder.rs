@@ -7,12 +7,14 @@ use std::fs;
 use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Component, Path, PathBuf};
+use std::sync::Mutex;
 use std::sync::atomic::AtomicBool;
 
 use gristmill_engine::error::Error;
 use gristmill_engine::registry;
 use gristmill_engine::runner::Input;
 use gristmill_engine::scratch::{TempFolder, remove_folder};
+use gristmill_engine::sync::lock;
 
 use super::Command;
 use super::archive::{self, UnpackBudget};
@@ -243,7 +245,9 @@ impl Drop for Folder {
 
 /// The files of a job. Dropping it removes them.
 pub(crate) struct Files {
-    folder: TempFolder,
+    path: PathBuf,
+    /// `None` once the files are removed.
+    folder: Mutex<Option<TempFolder>>,
     names: Vec<String>,
     /// The folder in which the files of failed attempts are saved.
     keep: PathBuf,
@@ -272,17 +276,22 @@ impl Files {
             file.ship(&files, budget)?;
             names.push(file.name.clone());
         }
-        Ok(Self { folder, names, keep: parent.into() })
+        Ok(Self { path: folder.path().into(), folder: Mutex::new(Some(folder)), names, keep: parent.into() })
     }
 
     /// The job's top folder, which is removed on drop.
     pub(crate) fn path(&self) -> &Path {
-        self.folder.path()
+        &self.path
+    }
+
+    /// Removes them before they are dropped.
+    pub(crate) fn remove(&self) {
+        *lock(&self.folder) = None;
     }
 
     /// The folder with the shipped files.
     pub(crate) fn shipped(&self) -> PathBuf {
-        self.folder.path().join(SHIPPED)
+        self.path.join(SHIPPED)
     }
 
     /// The paths that attempts may read: the folder of shipped files, and the targets of the symlinks in it.
@@ -311,7 +320,7 @@ impl Files {
     /// Fails if it cannot be created.
     pub(crate) fn attempt(&self) -> Result<Folder, Error> {
         let create = || {
-            let created = private_folder_builder().prefix(ATTEMPT).tempdir_in(self.folder.path())?;
+            let created = private_folder_builder().prefix(ATTEMPT).tempdir_in(&self.path)?;
             let folder = Folder(created);
             for name in &self.names {
                 symlink(self.shipped().join(name), folder.path().join(name))?;
@@ -321,11 +330,7 @@ impl Files {
             }
             Ok(folder)
         };
-        create().map_err(|source| Error::Write {
-            action: "create a folder in",
-            path: self.folder.path().into(),
-            source,
-        })
+        create().map_err(|source| Error::Write { action: "create a folder in", path: self.path.clone(), source })
     }
 
     /// Whether an attempt's folder still holds exactly the entries that [`Files::attempt`] created, and its owner still

@@ -29,7 +29,7 @@ pub(super) const END_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The parent's handle to a supervisor. Dropping it ends the supervisor and all its processes.
 pub(super) struct Supervisor {
-    child: Child,
+    child: Option<Child>,
     socket: UnixStream,
     /// Received bytes that have not been parsed into reports yet.
     inbox: Vec<u8>,
@@ -40,7 +40,7 @@ pub(super) struct Supervisor {
 impl Supervisor {
     /// Starts a supervisor for the processes of a command.
     pub(super) fn start(command: &Command) -> io::Result<Self> {
-        let (socket, theirs) = UnixStream::pair()?;
+        let (mut supervisor, theirs) = Self::unstarted()?;
         // Pass on the command's `PATH`, because the supervisor looks up the program in its own `PATH`.
         let path = command.environment.iter().filter(|(name, _)| name == "PATH").cloned();
         let child = std::process::Command::new("/proc/self/exe")
@@ -53,7 +53,18 @@ impl Supervisor {
             .stderr(Stdio::null())
             .process_group(0)
             .spawn()?;
-        let supervisor = Self { child, socket, inbox: Vec::new(), gone: false };
+        supervisor.child = Some(child);
+        supervisor.send_plan(command)?;
+        Ok(supervisor)
+    }
+
+    /// A handle, and the socket with which another process must start its supervisor.
+    pub(super) fn unstarted() -> io::Result<(Self, UnixStream)> {
+        let (socket, theirs) = UnixStream::pair()?;
+        Ok((Self { child: None, socket, inbox: Vec::new(), gone: false }, theirs))
+    }
+
+    pub(super) fn send_plan(&self, command: &Command) -> io::Result<()> {
         let plan = Plan {
             words: command.words.clone(),
             folder: command.folder.clone(),
@@ -61,16 +72,14 @@ impl Supervisor {
             limits: command.limits,
             forks: command.forks,
         };
-
-        supervisor.request(&serde_json::to_vec(&plan)?, &[])?;
-        Ok(supervisor)
+        self.request(&serde_json::to_vec(&plan)?, &[])
     }
 
-    pub(super) fn pid(&self) -> rustix::process::Pid {
-        rustix::process::Pid::from_child(&self.child)
+    /// `None` if a template has started it.
+    pub(super) fn pid(&self) -> Option<rustix::process::Pid> {
+        self.child.as_ref().map(rustix::process::Pid::from_child)
     }
 
-    /// Sends a request with up to three descriptors.
     pub(super) fn request(&self, payload: &[u8], streams: &[BorrowedFd<'_>]) -> io::Result<()> {
         send(&self.socket, payload, streams)
     }
@@ -102,7 +111,9 @@ impl Supervisor {
         let begun = Instant::now();
         while !self.gone {
             let Some(remaining) = END_TIMEOUT.checked_sub(begun.elapsed()) else {
-                let _ = self.child.kill();
+                if let Some(child) = &mut self.child {
+                    let _ = child.kill();
+                }
                 self.gone = true;
                 return;
             };
@@ -127,11 +138,13 @@ impl AsFd for Supervisor {
 impl Drop for Supervisor {
     fn drop(&mut self) {
         self.end();
-        let _ = self.child.wait();
+        if let Some(child) = &mut self.child {
+            let _ = child.wait();
+        }
     }
 }
 
-/// Sends a length-prefixed request, with up to three descriptors.
+/// Sends a length-prefixed request, with up to four descriptors.
 pub(super) fn send(socket: &UnixStream, payload: &[u8], streams: &[BorrowedFd<'_>]) -> io::Result<()> {
     if payload.len() > MAX_REQUEST {
         return Err(Errno::TOOBIG.into());
@@ -139,7 +152,7 @@ pub(super) fn send(socket: &UnixStream, payload: &[u8], streams: &[BorrowedFd<'_
 
     let length = (payload.len() as u32).to_le_bytes();
     let message = [&length[..], payload].concat();
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(3))];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(4))];
     let mut control = SendAncillaryBuffer::new(&mut space);
     control.push(SendAncillaryMessage::ScmRights(streams));
     let bytes = [IoSlice::new(&message)];

@@ -10,7 +10,8 @@
 //! Each process is the child of a `supervisor`, which starts it in its sandbox and later kills all its descendants.
 //! `link` is the socket over which session and supervisor exchange a `plan` and reports. `tree` lists and measures
 //! processes, `disk` measures their folders, `clock` reads their CPU time, and `child` starts a process. For mrjob, a
-//! `fork_server` forks the processes. `script` reuses a supervisor across attempts. Callers such as `streaming` define
+//! `fork_server` forks the processes, and for a local Dataset a `template`
+//! forks them with their supervisors. `script` reuses a supervisor across attempts. Callers such as `streaming` define
 //! what input and output mean.
 
 pub(crate) mod archive;
@@ -29,6 +30,7 @@ pub(crate) mod session;
 mod side_files;
 mod stderr;
 pub mod supervisor;
+pub(crate) mod template;
 mod tree;
 pub(crate) mod words;
 

@@ -16,6 +16,7 @@ use rustix::process::Signal;
 use super::link::Supervisor;
 use super::plan::{End, SupervisorReport};
 use super::stderr::StderrLog;
+use super::template::Template;
 use super::{Command, causes, mistakes};
 
 /// Longest wait before checking whether the job was stopped.
@@ -68,10 +69,32 @@ impl Process {
             return Err(failed("its command is empty").into());
         }
 
-        let start_failed =
-            |source| Error::Write { action: "start a supervisor for", path: command.folder.clone(), source };
-        let mut process = Self {
-            supervisor: Supervisor::start(command).map_err(start_failed)?,
+        let start = || {
+            let mut process = Self::new(command, Supervisor::start(command)?);
+            process.start()?;
+            Ok(process)
+        };
+        start().map_err(|source| start_failed(command, source))
+    }
+
+    /// Like [`Process::begin`], for a command without a sandbox or limits. The process is forked from a template, and
+    /// cannot restart.
+    pub(crate) fn fork(command: &Command, template: &Template) -> Result<Self, AttemptError> {
+        let start = || {
+            let (supervisor, theirs) = Supervisor::unstarted()?;
+            let mut process = Self::new(command, supervisor);
+            let streams = process.open_pipes()?;
+            template.fork(command, &process.variables()?, streams.each_ref().map(AsFd::as_fd), &theirs)?;
+            process.supervisor.send_plan(command)?;
+            process.idle = false;
+            Ok(process)
+        };
+        start().map_err(|source| start_failed(command, source))
+    }
+
+    fn new(command: &Command, supervisor: Supervisor) -> Self {
+        Self {
+            supervisor,
             idle: true,
             command: command.clone(),
             mistake: mistakes::advice(&command.words, &command.folder),
@@ -85,16 +108,13 @@ impl Process {
             returned_at: None,
             end: None,
             buffer: vec![0; BUFFER_SIZE],
-        };
-
-        process.start().map_err(start_failed)?;
-        Ok(process)
+        }
     }
 
-    /// Resident memory of the process and all its descendants, in bytes.
+    /// Resident memory of the process and all its descendants, in bytes. It is 0 for one that was forked.
     pub(crate) fn memory(&self) -> u64 {
-        let pids = super::tree::descendants_of(self.supervisor.pid());
-        super::tree::used(&pids).memory
+        let pids = self.supervisor.pid().map(super::tree::descendants_of);
+        super::tree::used(&pids.unwrap_or_default()).memory
     }
 
     /// Applies `change` to the command, and starts a new process. `change` must not affect the supervisor's plan or
@@ -109,6 +129,18 @@ impl Process {
     }
 
     fn start(&mut self) -> io::Result<()> {
+        let variables = self.variables()?;
+        let streams = self.open_pipes()?;
+        self.supervisor.request(&variables, &streams.each_ref().map(AsFd::as_fd))?;
+        self.idle = false;
+        self.end = None;
+        self.unread = 0;
+        self.begin_attempt();
+        Ok(())
+    }
+
+    /// The command's environment, with a NUL after each `NAME=VALUE`.
+    fn variables(&self) -> io::Result<Vec<u8>> {
         let mut variables = Vec::new();
         for (name, value) in &self.command.environment {
             if name.as_bytes().contains(&0) || value.as_bytes().contains(&0) {
@@ -118,7 +150,11 @@ impl Process {
                 variables.extend_from_slice(part);
             }
         }
+        Ok(variables)
+    }
 
+    /// Returns the standard streams for a new process.
+    fn open_pipes(&mut self) -> io::Result<[OwnedFd; 3]> {
         let pipe = || rustix::pipe::pipe_with(PipeFlags::CLOEXEC);
         let (stdin, input) = pipe()?;
         let (output, stdout) = pipe()?;
@@ -133,15 +169,10 @@ impl Process {
             let _ = rustix::pipe::fcntl_setpipe_size(pipe, PIPE_SIZE);
         }
 
-        self.supervisor.request(&variables, &[stdin.as_fd(), stdout.as_fd(), stderr.as_fd()])?;
         self.input = Some(input);
         self.output = Some(output);
         self.error = Some(error);
-        self.idle = false;
-        self.end = None;
-        self.unread = 0;
-        self.begin_attempt();
-        Ok(())
+        Ok([stdin, stdout, stderr])
     }
 
     /// Waits until a pipe is ready, then reads or writes as much as possible without blocking. Returns how many bytes
@@ -264,6 +295,9 @@ impl Process {
         }
 
         match self.end {
+            None if self.supervisor.gone && self.supervisor.pid().is_none() => {
+                Err(self.failure("its supervisor was killed, or the process that imports its libraries has crashed"))
+            }
             None if self.supervisor.gone => Err(self.failure("its supervisor was killed")),
             end => Ok(end),
         }
@@ -413,13 +447,13 @@ impl Process {
         self.input = None;
     }
 
-    /// Waits until the process has ended or failed, or until `deadline`. Discards its output.
-    pub(crate) fn wait_until(&mut self, deadline: Instant) {
-        while self.end.is_none() && Instant::now() < deadline {
-            if self.exchange(&[], &mut Vec::new()).is_err() {
-                return;
-            }
+    /// Waits briefly for the process to end, and returns whether it has, in any way. Discards its output.
+    pub(crate) fn await_end(&mut self) -> bool {
+        let has_ended = self.end.is_some() || self.exchange(&[], &mut Vec::new()).is_err() || self.end.is_some();
+        if has_ended {
+            self.settle();
         }
+        has_ended
     }
 
     /// Ends the process and all processes that it started.
@@ -508,6 +542,10 @@ fn poll(fds: &[(Descriptor, BorrowedFd<'_>, PollFlags)], wait: Duration) -> io::
         }
     }
     Ok(ready)
+}
+
+fn start_failed(command: &Command, source: io::Error) -> AttemptError {
+    Error::Write { action: "start a supervisor for", path: command.folder.clone(), source }.into()
 }
 
 fn failed(what: &str) -> Failed {

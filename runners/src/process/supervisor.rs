@@ -6,8 +6,11 @@
 //! when they exceed a limit, on SIGTERM, and when the socket is closed. It reports the code's exit immediately, but
 //! accepts the next request only when no process is left.
 //!
+//! As `__supervise PID`, it watches only that process, which a `template` has made its child.
+//!
 //! The parent process handles input, output and time limits, and interprets the code's exit status.
 
+use std::cell::LazyCell;
 use std::ffi::OsString;
 use std::io;
 use std::os::fd::OwnedFd;
@@ -45,35 +48,42 @@ pub fn run_if_requested(mut arguments: impl Iterator<Item = OsString>) -> Option
     if arguments.nth(1)? != COMMAND {
         return None;
     }
-    Some(if supervise().is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    let pid_of = |argument: OsString| Pid::from_raw(argument.to_str()?.parse().ok()?);
+    let forked = arguments.next().and_then(pid_of);
+    Some(if supervise(forked).is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn supervise() -> io::Result<()> {
+fn supervise(forked: Option<Pid>) -> io::Result<()> {
     super::child::reset_inherited_state()?;
     let socket = UnixStream::from(rustix::stdio::stdin().try_clone_to_owned()?);
     let plan = receive_plan(&socket)?;
     let got_sigterm = Arc::new(AtomicBool::new(false));
     signal_hook::flag::register(signal_hook::consts::SIGTERM, got_sigterm.clone())?;
     rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
-    let starter = Starter::new(&plan);
+
+    // Declared before `watch`, because the code is killed when its thread ends.
+    let starter = LazyCell::new(|| Starter::new(&plan));
 
     // Dropping `watch` ends all remaining processes, so none of them survives an error here.
     let mut watch = Watch {
         plan: &plan,
-        child: None,
+        child: forked,
         server: None,
         is_forked: false,
-        all_ended: true,
+        all_ended: forked.is_none(),
         disk_measured_at: Instant::now(),
         cpu_times: Vec::new(),
     };
+    if forked.is_some() {
+        return watch.until_idle(&socket, &got_sigterm).map(drop);
+    }
 
     loop {
         // SIGTERM interrupts this wait, and so ends an idle supervisor.
         rustix::event::poll(&mut [PollFd::new(&socket, PollFlags::IN)], None)?;
         let (environment, streams) = link::receive(&socket)?;
         let streams = streams.try_into().map_err(|_| io::ErrorKind::InvalidData)?;
-        let started = match &starter {
+        let started = match &*starter {
             Ok(starter) => watch.start(starter, environment, streams),
             Err(report) => Err(report.clone()),
         };

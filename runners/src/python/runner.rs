@@ -460,7 +460,8 @@ impl Runner for Functions {
         let feeder = self.feeder(attempt, limited, Some(&guard));
         let entries = self.entries(attempt, &guard);
         let calls = Calls::new(&file.offers, &self.actors, entries, feeder.router.frames.clone());
-        let task = Task::new(pool, &file.notes, interpreter, attempt.observer, feeder);
+        let mut task = Task::new(pool, &file.notes, interpreter, attempt.observer, feeder);
+        task.has_instances = self.builds_instances(attempt.stage);
         let chunks = self.delivery(attempt.stage).map(|delivery| delivery.begin(attempt));
         Ok(Box::new(task.of_attempt(attempt, calls, guard, limited, chunks)))
     }
@@ -476,8 +477,9 @@ impl Runner for Functions {
     }
 
     fn end(&self, context: &Context<'_>) -> Result<(), Error> {
-        self.instances.free();
+        let freed = self.instances.free(context);
         self.actors.end(context)?;
+        freed?;
         journal::tidy(&self.file, context.observer);
         Ok(())
     }

@@ -24,15 +24,13 @@ use super::piece::{Owner, Piece};
 use super::replies::Reply;
 use crate::python::frame::{self, Answer, Down, Up};
 use crate::python::install::installation::THREADS;
-use crate::python::interpreter::file::{ABORT_TIMEOUT, File};
-use crate::python::interpreter::pool::{Interpreter, retire};
+use crate::python::interpreter::file::File;
+use crate::python::interpreter::pool::{ABORT_TIMEOUT, CLOSE_TIMEOUT, Interpreter, retire};
 use crate::python::interpreter::reports::{Reported, ReportedFailure, failed};
 use crate::python::plan::Limits;
 
 /// Maximum time that a task waits for a result before checking whether it was stopped.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Timeout for closing an actor's function, unless [`ABORT_TIMEOUT`] applies.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Idle timeout of an actor on a worker. It is needed because a worker does not know when a pass is over.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// On a worker, an actor with `keep` is released for other jobs after this idle time.
@@ -411,7 +409,7 @@ impl Actor<'_> {
         let loaded = file.interpreters.loaded.get().ok_or_else(|| fatal(failed("the files of its job are missing")))?;
         let mut interpreter = match spare.take().or_else(|| self.group.kept(self.number)) {
             Some(interpreter) => interpreter,
-            None => file.interpreter(loaded).map_err(|error| match error {
+            None => file.actor(loaded).map_err(|error| match error {
                 AttemptError::Code(failure) => fatal(failure),
                 AttemptError::Job(error) => fatal(failed(error.to_string())),
             })?,

@@ -16,19 +16,17 @@ use super::flags::Flags;
 use super::kept::Kept;
 use super::opened::OpenedLog;
 use super::package;
-use super::pool::{Channel, Interpreter, Pool};
+use super::pool::{ABORT_TIMEOUT, Channel, Interpreter, Pool};
 use super::reports::{Defined, Notes};
 use crate::process::folder::Folder;
 use crate::process::session::Process;
+use crate::process::template::Template;
 use crate::process::{Command, Place};
 use crate::python::frame::{self, Down};
 use crate::python::install::installation::{self, Installation, Launcher};
 use crate::python::install::warm::Cache;
 use crate::python::saved::library::Library;
 use crate::trial::{Kind, Trial};
-
-/// Time that an actor gets to close its function, if it is still running pieces of a failed job.
-pub(crate) const ABORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The interpreters of `--resident`.
 static RESIDENT: Mutex<Option<Arc<Interpreters>>> = Mutex::new(None);
@@ -46,10 +44,16 @@ static WARM: Cache<Interpreters> = Cache::new(Duration::from_secs(10 * 60), |set
 pub fn end_resident() {
     let Some(resident) = lock(&RESIDENT).take() else { return };
 
-    // The actors of a stopped job end in the background. If the process exited before them, the files would stay.
+    // The actors of a stopped job end in the background, and the last of them removes the files. If one takes too
+    // long, this process may exit first, so it removes them itself.
     let start = Instant::now();
     while Arc::strong_count(&resident) > 1 && start.elapsed() < 2 * ABORT_TIMEOUT {
         std::thread::sleep(Duration::from_millis(5));
+    }
+    if Arc::strong_count(&resident) > 1
+        && let Some(loaded) = resident.loaded.get()
+    {
+        loaded.place.files.remove();
     }
 }
 
@@ -78,6 +82,10 @@ pub(crate) struct Interpreters {
     /// Declared before `loaded`, so that interpreters end before their files are removed.
     pub(crate) pool: Pool,
     pub(crate) kept: Kept,
+    /// The templates of a local Dataset's interpreters: one that imports no library, and one that imports those of
+    /// the plans.
+    bare_template: Template,
+    library_template: Template,
     pub(crate) loaded: OnceLock<Loaded>,
     /// Whether an interpreter has loaded the file. Its lock serializes calls of `load`, because several helpers may call
     /// it at once, and only the files of one load are kept.
@@ -177,8 +185,18 @@ impl File {
         Command { idle_timeout, prefix, ..command }
     }
 
-    /// Starts an interpreter, or connects to the one that `--attach` names.
+    /// Starts an interpreter for tasks and helpers, or connects to the one that `--attach` names.
     pub(crate) fn interpreter(&self, loaded: &Loaded) -> Result<Interpreter, AttemptError> {
+        let libraries = self.flags.plan.as_ref().map_or(&[][..], |plan| &plan.imports);
+        self.start(loaded, libraries)
+    }
+
+    /// Starts an interpreter for an actor. It has no library yet, because its class may choose their threads and GPUs.
+    pub(crate) fn actor(&self, loaded: &Loaded) -> Result<Interpreter, AttemptError> {
+        self.start(loaded, &[])
+    }
+
+    fn start(&self, loaded: &Loaded, libraries: &[String]) -> Result<Interpreter, AttemptError> {
         let folder = loaded.place.files.attempt()?;
         if let Some(log) = &self.notes.opened {
             let is_first = self.interpreters.loaded.get().is_none();
@@ -190,7 +208,7 @@ impl File {
             Some(socket) => Attached::connect(socket, folder.path()),
             None if self.flags.debug => Attached::start(&command),
             None => {
-                let process = Process::begin(&command)?;
+                let process = self.supervised(command, libraries)?;
                 return Ok(Interpreter::new(Channel::Supervised(Box::new(process)), folder));
             }
         };
@@ -198,6 +216,20 @@ impl File {
         let start_failed = |source| Error::Write { action: "start", path: command.words[0].clone().into(), source };
         let attached = attached.map_err(start_failed)?;
         Ok(Interpreter::new(Channel::Attached(attached), folder))
+    }
+
+    /// Forks the process if that is possible. It has then imported these libraries.
+    fn supervised(&self, mut command: Command, libraries: &[String]) -> Result<Process, AttemptError> {
+        if !self.flags.resident || command.sandbox.is_some() {
+            return Process::begin(&command);
+        }
+        if libraries.is_empty() {
+            return Process::fork(&command, &self.interpreters.bare_template);
+        }
+
+        let imports = serde_json::json!([self.plan_path(), libraries]).to_string();
+        command.environment.push(("GRISTMILL_IMPORTS".into(), imports.into()));
+        Process::fork(&command, &self.interpreters.library_template)
     }
 
     /// Has an idle or a new interpreter import the plan's libraries, without waiting for it. The passes before the first

@@ -95,5 +95,6 @@ const EMBEDDED: Programs = package!(
         "reach" "references" "scopes" "settings" "subscripts" "user_warnings" "values" "variables";
     "_task/": "__init__" "engine" "figures" "frames" "intake" "output" "pairs" "position" "profile" "raised" "received" "selections" "shuffle"
         "source_lines" "streams" "task" "tracebacks" "views" "writer";
-    "_worker/": "__init__" "actor" "again" "classes" "input" "main" "narrow_records" "names" "plan" "raised" "serve";
+    "_worker/": "__init__" "actor" "again" "classes" "input" "main" "narrow_records" "names" "plan" "raised" "serve"
+        "template";
 );

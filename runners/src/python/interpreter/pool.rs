@@ -15,11 +15,15 @@ use crate::process::folder::Folder;
 use crate::process::session::Process;
 use crate::python::frame::{Up, first};
 
-/// Longest wait for an interpreter's threads, exit handlers and finalisers.
+/// Longest wait for the exit handlers of an idle interpreter.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Longest wait for an instance to be closed or freed.
+pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The same after its job has failed or was stopped.
+pub(crate) const ABORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A process that has loaded a job's functions and runs one task at a time. Dropping it kills it, and removes its
-/// folder. For an idle one, call [`retire`] instead.
+/// folder. To let it close its files, call [`retire`] or [`ask_to_exit`] first.
 pub(crate) struct Interpreter {
     pub(crate) channel: Channel,
     pub(crate) folder: Folder,
@@ -129,17 +133,24 @@ impl Interpreter {
     }
 }
 
-/// Lets idle interpreters exit as Python does, which closes their files. Then kills what is left of them.
+/// Lets idle interpreters exit, and then kills what is left of them.
 pub(crate) fn retire(interpreters: impl IntoIterator<Item = Interpreter>) {
-    let mut interpreters = Vec::from_iter(interpreters);
-    for process in interpreters.iter_mut().filter_map(Interpreter::process) {
+    ask_to_exit(&mut Vec::from_iter(interpreters), || EXIT_TIMEOUT);
+}
+
+/// Has interpreters free the user's objects and run their exit handlers. A running task is interrupted. Returns
+/// whether all have exited within `timeout`, which may change meanwhile.
+pub(crate) fn ask_to_exit(interpreters: &mut [Interpreter], timeout: impl Fn() -> Duration) -> bool {
+    let mut running: Vec<_> = interpreters.iter_mut().filter_map(Interpreter::process).collect();
+    for process in &mut running {
         process.close_input();
     }
 
-    let deadline = Instant::now() + EXIT_TIMEOUT;
-    for process in interpreters.iter_mut().filter_map(Interpreter::process) {
-        process.wait_until(deadline);
+    let start = Instant::now();
+    while !running.is_empty() && start.elapsed() < timeout() {
+        running.retain_mut(|process| !process.await_end());
     }
+    running.is_empty()
 }
 
 /// A pool of idle interpreters. Each uses memory, so all jobs of this process together keep at most one per core.
@@ -177,7 +188,11 @@ impl Pool {
 
     /// Ends all idle interpreters.
     pub(crate) fn clear(&self) {
-        retire(std::iter::from_fn(|| self.take()));
+        retire(self.take_all());
+    }
+
+    pub(crate) fn take_all(&self) -> Vec<Interpreter> {
+        std::iter::from_fn(|| self.take()).collect()
     }
 
     /// Like [`Pool::put`], but ignores the limit. Used for a helper's interpreter, which will get its next piece right

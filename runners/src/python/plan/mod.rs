@@ -77,7 +77,7 @@ pub(crate) struct Plan {
     limit_notes: Option<String>,
     /// Whether the Dataset seeds random number generators with the task's number, as `sample` does.
     pub(crate) samples: bool,
-    /// The libraries in whose formats the functions get batches.
+    /// The libraries that interpreters import ahead: those of the functions' batches, and others that survive a fork.
     #[serde(default)]
     pub(crate) imports: Vec<String>,
     /// See [`Defined::fingerprints`](super::interpreter::reports::Defined::fingerprints).

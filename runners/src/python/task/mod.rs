@@ -29,7 +29,7 @@ use super::codec::pairs::TOO_LARGE;
 use super::codec::values::Values;
 use super::frame::{self, Frame, HEAD, Up};
 use super::input::feeder::Feeder;
-use super::interpreter::pool::{Channel, Interpreter, Pool, retire};
+use super::interpreter::pool::{ABORT_TIMEOUT, Channel, Interpreter, Pool, ask_to_exit, retire};
 use super::interpreter::reports::{Notes, Precaution, ReportedFailure, failed};
 use super::output::fold::{Emit, Fold};
 use super::output::packer::Packer;
@@ -74,6 +74,8 @@ pub(crate) struct Task<'t> {
     interpreter: Option<Interpreter>,
     /// Whether the interpreter ends even then: see [`Up::Spent`].
     is_spent: bool,
+    /// Whether the interpreter may hold instances, with records of earlier tasks. It then gets time to free them.
+    pub(crate) has_instances: bool,
     /// Set while the task does without an interpreter.
     start: Option<Start<'t>>,
     feeder: Feeder,
@@ -159,6 +161,7 @@ impl<'t> Task<'t> {
             taken: 0,
             done: 0,
             is_spent: false,
+            has_instances: false,
             finished: false,
             is_closing: false,
             counters: None,
@@ -174,28 +177,26 @@ impl<'t> Task<'t> {
     }
 
     pub(crate) fn of_attempt(
-        self,
+        mut self,
         attempt: &Attempt<'t>,
         calls: Calls<'t>,
         guard: Guard<'t>,
         limited: Option<Limited<'t>>,
         chunks: Option<Chunks<'t>>,
     ) -> Self {
-        Self {
-            calls: Some(calls),
-            guard: Some(guard),
-            name: attempt.to_string(),
-            progress_name: attempt.progress_name(),
-            earlier_attempts: attempt.number,
-            // Log only the first attempt's messages: later attempts mostly repeat them, and the error holds those of the
-            // last attempt.
-            observer: if attempt.number == 0 { attempt.observer } else { &() },
-            logs_traceback: !attempt.job.is_empty(),
-            parts: attempt.reduces,
-            limited,
-            chunks,
-            ..self
-        }
+        self.calls = Some(calls);
+        self.guard = Some(guard);
+        self.name = attempt.to_string();
+        self.progress_name = attempt.progress_name();
+        self.earlier_attempts = attempt.number;
+        // Log only the first attempt's messages: later attempts mostly repeat them, and the error holds those of the
+        // last attempt.
+        self.observer = if attempt.number == 0 { attempt.observer } else { &() };
+        self.logs_traceback = !attempt.job.is_empty();
+        self.parts = attempt.reduces;
+        self.limited = limited;
+        self.chunks = chunks;
+        self
     }
 
     /// Answers the interpreter's pending request for outcomes, and forwards the messages and counters of helpers and
@@ -768,6 +769,16 @@ impl Session for Task<'_> {
 
     fn unread(&self) -> u64 {
         self.taken - self.done.min(self.taken)
+    }
+}
+
+impl Drop for Task<'_> {
+    fn drop(&mut self) {
+        if self.has_instances {
+            // Withdraw its pieces first, so that no further one is begun.
+            self.calls = None;
+            ask_to_exit(self.interpreter.as_mut_slice(), || ABORT_TIMEOUT);
+        }
     }
 }
 
