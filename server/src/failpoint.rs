@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use gristmill_cluster::control::limits;
 use gristmill_cluster::node::point::Point;
-use rustix::process::{Signal, getpid, kill_process};
+use rustix::process::Signal;
 
 use super::boot::{Network, Times};
 use crate::net::listener::Bounds;
@@ -148,13 +148,8 @@ pub(super) fn reached(point: Point) {
     static FILE: OnceLock<Option<PathBuf>> = OnceLock::new();
     let file = FILE.get_or_init(|| std::env::var_os(VARIABLE).map(PathBuf::from));
     let Some(signal) = file.as_ref().and_then(|file| take_signal(file, point)) else { return };
-    let _ = kill_process(getpid(), signal);
-    if signal == Signal::KILL {
-        // The signal takes a moment to arrive. Block until then, so that the process does nothing more.
-        loop {
-            std::thread::park();
-        }
-    }
+    // Signal this very thread. After a signal to the process it would run on for a moment, and might stop with a lock.
+    let _ = signal_hook::low_level::raise(signal.as_raw());
 }
 
 #[cfg(test)]
