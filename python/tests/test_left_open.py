@@ -1,4 +1,4 @@
-"""What a function leaves to Python's exit happens in an interpreter too: files are flushed and closed, and `atexit` runs."""
+"""Interpreters flush and close the files that functions leave open, and run `atexit` handlers."""
 
 from __future__ import annotations
 

@@ -199,7 +199,7 @@ class Unpickler(pickle.Unpickler):
 
 
 def adopt_process_of(path: str) -> None:
-    """Lets later imports find what the caller of a plan finds. Runs none of the user's code."""
+    """Takes the caller's folder, `sys.path` and environment from a plan, but not its functions."""
     with open(path, "rb") as file:
         read_caller(file)
 

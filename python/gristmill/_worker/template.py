@@ -123,7 +123,7 @@ def import_libraries(request: Request) -> None:
 
 def import_all(names: Iterable[str]) -> None:
     for name in names:
-        # A task that needs it will meet the same error, and report it.
+        # Ignore a failed import: the task that needs the module repeats it, and reports the error.
         with contextlib.suppress(Exception):
             importlib.import_module(name)
 
@@ -148,7 +148,7 @@ def supervise(child: int, link: int, program: str) -> NoReturn:
 
 
 def adopt(request: Request) -> None:
-    """Makes this process what it would be if it had been started for the request."""
+    """Takes the request's streams, folder and environment, and reseeds the global generators."""
     for number, stream in enumerate(request.streams):
         os.dup2(stream, number)
         os.close(stream)

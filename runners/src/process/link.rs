@@ -75,7 +75,7 @@ impl Supervisor {
         self.request(&serde_json::to_vec(&plan)?, &[])
     }
 
-    /// `None` if a template has started it.
+    /// The supervisor's process id. `None` if a template has started the supervisor.
     pub(super) fn pid(&self) -> Option<rustix::process::Pid> {
         self.child.as_ref().map(rustix::process::Pid::from_child)
     }

@@ -20,7 +20,7 @@ use gristmill_engine::sync::lock;
 
 use super::{Command, link};
 
-/// Tells a command to serve as a template.
+/// The environment variable that makes an interpreter run as a template.
 const VARIABLE: &str = "GRISTMILL_TEMPLATE";
 
 /// The process starts with the first request, and again if it has ended. It runs the command of that request, so all

@@ -17,9 +17,9 @@ use crate::python::frame::{Up, first};
 
 /// Longest wait for the exit handlers of an idle interpreter.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Longest wait for an instance to be closed or freed.
+/// Longest wait for an instance of a user's class to be closed or freed.
 pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The same after its job has failed or was stopped.
+/// Longest wait for an instance to be closed or freed once its job has failed or was stopped.
 pub(crate) const ABORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A process that has loaded a job's functions and runs one task at a time. Dropping it kills it, and removes its
