@@ -13,7 +13,6 @@ from typing import Any
 
 import gristmill as gm
 import pytest
-from gristmill._calls.attempts import backoff
 from gristmill._calls.responses import retry_after
 from test_services import described, error_with
 
@@ -64,13 +63,6 @@ def test_any_member_of_a_group_counts_and_the_longest_wait() -> None:
     group = group_of(error_with(status=503, retry_after=2), group_of(KeyError(), error_with(status=429, retry_after=5)))
     assert [is_retried(group, kind) for kind in (503, 429, KeyError, 400, OSError)] == [True, True, True, False, False]
     assert retry_after(group, now=0) == 5
-
-
-@pytest.mark.parametrize(("options", "asked", "waited"), [({}, 7, 7), ({}, 9999, 60), ({"max_pause": 0}, 7, 0), ({"rate": "9/s"}, 7, 0)])
-@pytest.mark.all_cases
-def test_without_a_gate_the_refused_call_waits_by_itself(options: dict[str, Any], asked: int, waited: int) -> None:
-    error = urllib.error.HTTPError("url", 429, "", {"Retry-After": str(asked)}, None)  # type: ignore[arg-type]
-    assert backoff(described(retries=1, **options), 0, error) == pytest.approx(waited, abs=0.1)
 
 
 @pytest.mark.parametrize("options", [{}, {"concurrency": 2}])

@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import bisect
 import email.message
-import itertools
 import os
-import random
 import time
 import urllib.error
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any, Callable, Iterable
+from typing import Any, Callable
 
 import gristmill as gm
 import pyarrow as pa
@@ -21,7 +18,6 @@ import pytest
 from conftest import choose
 from gristmill._calls.function import Function
 from gristmill._calls.responses import retry_after, status_of
-from gristmill._calls.service import Gate, Service
 from gristmill._dataset.options import call_of
 from gristmill._plan.needs import share_count
 from test_calls import noted, notes
@@ -37,78 +33,7 @@ def error_with(**attributes: Any) -> Exception:
     return error
 
 
-# Gates, with a clock of their own.
-
-
-class Clock:
-    now = 1000.0
-
-    def __call__(self) -> float:
-        return self.now
-
-
-def starts(gate: Gate, clock: Clock, costs: Iterable[float]) -> list[tuple[float, float]]:
-    """When each call starts, and its cost. Each wait lasts a little too long."""
-    calls = []
-    for cost in costs:
-        while seconds := gate.admit(cost):
-            clock.now += seconds + 0.001
-        calls.append((clock.now, cost))
-    return calls
-
-
-def most_in_a_window(calls: list[tuple[float, float]], seconds: float) -> float:
-    times, costs = zip(*sorted(calls))
-    sums = [0, *itertools.accumulate(costs)]
-    return max(sums[bisect.bisect_left(times, start + seconds)] - sums[index] for index, start in enumerate(times))
-
-
-def per_second(calls: list[tuple[float, float]]) -> float:
-    return sum(cost for _, cost in calls[1:]) / (max(calls)[0] - min(calls)[0])
-
-
-@pytest.mark.parametrize(("rate", "amount", "seconds"), [("100/5s", 100, 5), ("1/min", 1, 60), ("5_000 / s", 5000, 1), ("3/0.5s", 3, 0.5)])
-def test_calls_nearly_reach_their_rate_and_never_exceed_it(rate: str, amount: int, seconds: float) -> None:
-    clock = Clock()
-    gate = Service(described(rate=rate), 0, 1, clock).gate(())
-    calls = starts(gate, clock, [1] * amount * 3)
-    assert calls[0][0] == 1000 and per_second(calls) > 0.95 * amount / seconds
-
-    # An idle time gives no right to a burst.
-    clock.now += 10 * seconds
-    calls += starts(gate, clock, [1] * amount * 2)
-    assert most_in_a_window(calls, seconds * 1.02) == amount
-    assert most_in_a_window(calls, seconds / 10) <= amount * 0.12 + 1
-
-
-def test_a_cost_and_a_rate_hold_together() -> None:
-    clock = Clock()
-    gate = Service(described(rate="100/5s", cost=len, cost_rate="10000/5s"), 0, 1, clock).gate(())
-    chance = random.Random(1)
-    dear = starts(gate, clock, [chance.choice([100, 200, 900]) for _ in range(1000)])
-    cheap = starts(gate, clock, [chance.choice([0, 5]) for _ in range(1000)])
-    assert most_in_a_window(dear + cheap, 5) <= 10_000 and per_second(dear) > 0.9 * 2000
-    assert most_in_a_window([(start, 1) for start, _ in dear + cheap], 5) == 100
-
-
-@pytest.mark.parametrize(("rate", "amount", "units", "calls_per_task"), [("100/5s", 100, 1, 30), ("2/5s", 2, 1, 1), ("600/5s", 600, 3, 70)])
-def test_shares_that_pass_from_task_to_task_keep_the_rate(rate: str, amount: int, units: int, calls_per_task: int) -> None:
-    calls = []
-    for _share in range(units):
-        clock = Clock()
-        for task in range(20):
-            # Each task is on another worker, which knows nothing of the earlier calls.
-            gate = Service(described(rate=rate), 0, 1, clock).gate((task, 1, units))
-            calls += starts(gate, clock, [1] * calls_per_task)
-    assert most_in_a_window(calls, 5) <= amount and per_second(calls) > 0.95 * amount / 5
-
-
-def test_interpreters_divide_the_rate() -> None:
-    calls = []
-    for number in range(4):
-        clock = Clock()
-        calls += starts(Service(described(rate="100/5s", interpreters=4), number, 4, clock).gate(()), clock, [1] * 100)
-    assert most_in_a_window(calls, 5) == 100 and per_second(calls) > 19
+# Options and errors. dispatch/tests has the tests of rates and pauses in virtual time.
 
 
 @pytest.mark.parametrize(
@@ -126,20 +51,6 @@ def test_interpreters_divide_the_rate() -> None:
 def test_only_a_high_rate_is_divided(options: dict[str, Any], slots: int, shares: int) -> None:
     cluster: Any = SimpleNamespace(slots=lambda: slots)
     assert share_count([described(**options)], cluster) == shares
-
-
-@pytest.mark.parametrize(
-    ("options", "asked", "pause"),
-    [({"rate": "100/s"}, 7, 7), ({"rate": "100/s"}, 9999, 60), ({"max_pause": 5}, 7, 5), ({"rate": "100/s", "max_pause": 0}, 7, 0)],
-)
-def test_retry_after_pauses_all_lanes_and_the_wait_is_progress(options: dict[str, Any], asked: int, pause: int) -> None:
-    clock = Clock()
-    service = Service(described(**options), 0, 1, clock)
-    with pytest.raises(Exception, match="refused"), service.attempt("record"):
-        raise error_with(headers={"Retry-After": str(asked)})
-
-    ((start, _),) = starts(service.gate((7, 1, 1)), clock, [1])
-    assert start == pytest.approx(1000 + pause, abs=0.1) and service.waits >= pause
 
 
 def test_functions_without_these_options_stay_as_they_were() -> None:
@@ -175,7 +86,6 @@ def test_statuses_and_pauses_are_found_in_errors() -> None:
         ({"rate": "100/week"}, "as in rate='500/min'"),
         ({"rate": "0/s"}, "an amount above 0"),
         ({"rate": "1/0s"}, "a period above 0"),
-        ({"rate": "2/s", "interpreters": 4}, "for a longer period"),
         ({"cost": len}, "need each other"),
         ({"cost": 5, "cost_rate": "9/s"}, "cost takes a function"),
         ({"retry_on": OSError}, "add retries"),

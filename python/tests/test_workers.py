@@ -165,7 +165,7 @@ def test_a_task_outlives_the_classes_of_its_helpers(cluster: Cluster, capfd: pyt
     cluster.add("second", "--slots=1")
     with cluster.connect():
         made = gm.from_list(range(1500), parts=1).map(Model, args=[cluster.service(answer)]).collect()
-    assert made == [(n, workers[0]) for n in range(1500)] and "one by one" in capfd.readouterr().err
+    assert made == [(n, workers[0]) for n in range(1500)] and "repeats calls of Model" in capfd.readouterr().err
 
 
 def test_a_job_whose_pool_has_gone_says_what_it_needs(cluster: Cluster) -> None:

@@ -34,9 +34,9 @@ fn files(folder: &str, extension: &str) -> Vec<(PathBuf, String)> {
     found
 }
 
-const FOLDERS: [&str; 13] = [
-    "src", "benches", "cluster", "engine", "examples", "fuzz", "k8s", "knob", "raft", "runners", "server", "sim",
-    "tests",
+const FOLDERS: [&str; 14] = [
+    "src", "benches", "cluster", "dispatch", "engine", "examples", "fuzz", "k8s", "knob", "raft", "runners", "server",
+    "sim", "tests",
 ];
 
 #[test]
@@ -91,7 +91,7 @@ const PYTHON_MODULES: [(&str, &str); 10] = [
     ("install", "warm wheels withheld environment bytecode installation pack compiled"),
     ("interpreter", "package attached opened reports flags pool kept file instances"),
     ("saved", "log shelf pack tidy import search ledger library loans tests"),
-    ("calls", "journal replies closing helpers piece actors at_actors"),
+    ("calls", "error journal bytes wire closing group actor sharing lane relay actors"),
     ("task", "delivery limit precautions helper"),
 ];
 
@@ -270,8 +270,8 @@ fn the_client_neither_prints_nor_uses_the_command_line() {
 
 /// The same commands must always give the same state.
 #[test]
-fn the_control_plane_is_pure() {
-    for (path, text) in sources("cluster/src/control") {
+fn the_control_plane_and_the_dispatcher_are_pure() {
+    for (path, text) in sources("cluster/src/control").into_iter().chain(sources("dispatch/src")) {
         for banned in
             ["HashMap", "HashSet", "Instant", "SystemTime", "std::fs", "std::thread", " rand::", "unwrap()", "async "]
         {

@@ -1,60 +1,38 @@
-"""Sends a task's records to the actors of a function. The window is bounded, so a slow function
-applies backpressure to reading.
-
-After a crash, the task resends the records one at a time to find the record that caused it.
-"""
+"""The window of a function whose calls are made by actors."""
 
 from __future__ import annotations
 
 import functools
 import json
-from collections import deque
 from itertools import chain, islice
 from time import perf_counter
-from typing import TYPE_CHECKING, Callable, Iterator, Mapping, NamedTuple
+from typing import TYPE_CHECKING, Iterator, Mapping, NamedTuple, Sequence
 
-from gristmill._calls import runs, tables
-from gristmill._calls.attempts import JITTER, skip_of
+from gristmill._calls.attempts import skip_of
 from gristmill._calls.copies import Packed, is_flat, packed, snapshot, unpacked
-from gristmill._calls.function import FLAT, Function, halves
+from gristmill._calls.function import FLAT, Function
 from gristmill._calls.instances import Instances
-from gristmill._calls.outcomes import Item, Outcome, Piece, Reply, bytes_of_results, reply_of
+from gristmill._calls.lane import Answer, Lane, Site
+from gristmill._calls.messages import Message
+from gristmill._calls.outcomes import Item, Outcome, merge_remarks, outcome_of
 from gristmill._calls.runs import Run
 from gristmill._calls.saved import SavedCalls
-from gristmill._calls.service import check_failures
 from gristmill._calls.watch import Watched
-from gristmill._calls.window import (
-    CHANGES_SHARED_OBJECT,
-    PIECE_BYTES,
-    PIECE_SECONDS,
-    Pending,
-    Window,
-)
+from gristmill._calls.window import Pending, Window
 from gristmill._codec.batches import Empty
-from gristmill._script.failures import Forwarded, KeepsState, UserError
+from gristmill._script.failures import Forwarded, UserError
 from gristmill._script.user_warnings import note
-from gristmill._task import figures, profile
-from gristmill._task.frames import Answer, Site
+from gristmill._task import profile
+from gristmill._task.frames import Topic
 from gristmill._task.task import Task
 from gristmill._task.writer import Record, Records, Writer
 
 if TYPE_CHECKING:
     from gristmill._calls.actor import Actor
+    from gristmill._calls.local_actor import LocalActor
 
-# Window size: in pieces per actor or, with `concurrency`, in records per concurrent call. The
-# window is larger than the concurrency so that later calls can continue while one call retries.
-PIECES_PER_ACTOR = 4
-RECORDS_PER_CALL = 64
-INITIAL_RECORDS_PER_CALL = 4
-# Maximum bytes of the window's records and expected results. A single piece may exceed it.
-MAX_BYTES = 64 << 20
-# With `concurrency`, the calls in flight are spread over at least this many pieces.
-MIN_PIECES_IN_FLIGHT = 8
-# A piece has room for at least this many runs, so that slow calls are sent one by one.
-MIN_RUNS_PER_PIECE = 8
-# With each reply, the estimates per record can fall to these fractions of their last values.
-SECONDS_DECAY = 0.25
-BYTES_DECAY = 0.75
+# If records arrive slowly, a piece is submitted after this many seconds.
+PIECE_SECONDS = 0.02
 
 
 class ActorConfig(NamedTuple):
@@ -72,27 +50,8 @@ class ActorConfig(NamedTuple):
     own_instances: Instances
 
 
-class Crash(Exception):
-    """The actor's interpreter died while it was processing a piece."""
-
-    def __init__(self, payload: bytes) -> None:
-        crash = json.loads(payload)
-        super().__init__(crash["what"])
-        self.advice = crash["advice"]
-
-    def after(self, context: str) -> UserError:
-        """An error with this context before the message."""
-        shift = len(context.encode())
-        error = UserError(f"{context}{self}")
-        error.advice = [
-            (name, {"start": span["start"] + shift, "end": span["end"] + shift})
-            for name, span in self.advice
-        ]
-        return error
-
-
-def calls_in(outcomes: list[Outcome]) -> int:
-    return sum(outcome.calls for outcome in outcomes)
+class TooManyFailures(UserError):
+    has_record = False
 
 
 def index_of(function: Function, functions: list[Function]) -> int:
@@ -113,10 +72,18 @@ class Actors(Window):
         # A chain is built from its end.
         self.later_windows = [later for later in task.windows[::-1] if isinstance(later, Actors)]
         number = index_of(function, actor_config.functions)
-        super().__init__(task, out, number, saved_calls, is_fresh)
+        self.function = number
+        description = task.description
+
+        site: Site = "actors"
+        if actor_config.local_actors is not None:
+            site = "task" if function.is_stateful else "caller"
+
+        # Tasks on a cluster cannot coordinate, so each gets a fixed share of the limits.
+        share = description.share if function.is_bounded else None
+        super().__init__(task, out, Lane(task.streams, site, number, share), saved_calls, is_fresh)
         self.user_function = function
         self.actor_config = actor_config
-        description = task.description
 
         self.seed_label = ""
         if actor_config.seeds:
@@ -124,48 +91,18 @@ class Actors(Window):
             place = (pass_["step"], pass_["source"]) if pass_ else None
             self.seed_label = f"{place} {description.number}"
 
-        # Tasks on a cluster cannot coordinate, so each gets a fixed share of the concurrency.
-        held_units = 1
-        units = 0
-        if function.is_bounded and description.share:
-            held_units, units = description.share
-
         if saved_calls:
             saved_calls.use_for_actors(actor_config.seeds)
 
-        self.lane: tuple[int, ...] = (description.number, held_units) if units else ()
-        if units and function.is_paced:
-            self.lane = (JITTER.getrandbits(62), held_units, units)
-        self.max_calls = 0
-        if function.is_concurrent:
-            concurrency = function.concurrency or 0
-            self.max_calls = concurrency * held_units // (units or 1)
-
-        # Counts of records added so far, records in the window, and actors.
+        # Counts of records added so far, and of records in the window.
         self.records_added = 0
         self.records_in_window = 0
-        self.actor_count = 1
         # Like `records_added`, but a batch counts as its length.
         self.rows_added = 0
-
-        # Recent estimates of the seconds and the result bytes per record. `result_bytes` is None
-        # until the first reply.
-        self.seconds = PIECE_SECONDS
         self.piece_started = 0.0
-        self.result_bytes: float | None = None
-        self.record_bytes = 0.0
 
-        # The records that are sent as one item. With 1, there are no runs.
-        self.run_length = 1
-        is_single = function.method in FLAT or function.skips or function.is_concurrent
+        is_single = function.method in FLAT or function.skips
         self.may_use_runs = not (is_single or saved_calls or actor_config.seeds or task.limit)
-
-        # With `local_actors`: the poll functions from `Actor.begin_locally`, by piece number.
-        self.local_polls: dict[int, Callable[[bool], Reply | None]] = {}
-        # Numbers of the pieces whose actor crashed.
-        self.crashed: set[int] = set()
-        # The records that were skipped for a crash. An actor counts only the other failures.
-        self.crashed_records = 0
 
         # An error of `close` must fail a task, because the output is published after the last.
         # With a limit or a checkpoint, the task with the last number may not run.
@@ -188,13 +125,17 @@ class Actors(Window):
             if not self.current.items:
                 self.piece_started = perf_counter()
 
-            if self.run_length > 1:
-                self.write_run(chain((first,), islice(records, self.run_length - 1)))
+            run_rows = self.answer.run_rows
+            if run_rows > 1 and self.may_use_runs:
+                self.write_run(chain((first,), islice(records, run_rows - 1)))
             else:
                 self.write_record(first)
 
             if self.is_piece_ready():
                 self.send_piece()
+
+    def rows_in(self, record: Record) -> int:
+        return self.user_function.rows_in(record)
 
     def position_of_next(self) -> str:
         """See `Item.position`."""
@@ -206,11 +147,6 @@ class Actors(Window):
         self.records_added += 1
         self.rows_added += len(record) if self.user_function.is_divisible else 1
         self.records_in_window += 1
-        self.record_bytes = len(data)
-
-        saved = self.current.saved.get(len(self.current.items) - 1)
-        if saved and not saved.rest:
-            self.measure([saved])
 
     def write_run(self, records: Records) -> None:
         """Adds records as a run, until one cannot be in it, or until its piece is due."""
@@ -246,35 +182,16 @@ class Actors(Window):
         records = run.records
         run.records = []
         if records:
-            data = packed(records)
-            self.add_run(run, data)
+            self.add_run(run, packed(records))
             self.records_in_window += len(records)
-            self.record_bytes = len(data) / len(records)
 
     def is_piece_ready(self) -> bool:
-        length = self.current.record_count
-        if self.max_calls:
-            is_long = length >= min(self.max_calls // MIN_PIECES_IN_FLIGHT, RECORDS_PER_CALL)
-        else:
-            is_long = length * self.seconds >= PIECE_SECONDS
-
-        expected_bytes = length * (self.result_bytes or 0)
-        is_large = self.current.bytes + expected_bytes >= PIECE_BYTES
-        if is_long or is_large or self.covers_limit():
+        if self.is_piece_complete() or self.covers_limit():
             return True
         return perf_counter() - self.piece_started > PIECE_SECONDS
 
     def send_piece(self) -> None:
-        """Ends the current piece, and writes the results that are ready.
-
-        Waits for more results while the window is full.
-        """
-        self.end_piece()
-        while self.pending:
-            has_advanced = self.advance_if_ready(waits=self.is_full())
-            if not has_advanced and not self.is_full():
-                break
-
+        super().send_piece()
         for window in self.later_windows:
             if self.covers_limit():
                 window.drain()
@@ -293,235 +210,119 @@ class Actors(Window):
         return self.records_in_window * self.rows_added // max(self.records_added, 1)
 
     def is_full(self) -> bool:
-        if self.covers_limit():
-            return True
+        return self.covers_limit() or super().is_full()
 
-        record_bytes = sum(pending.bytes for pending in self.pending)
-        expected_bytes = self.records_in_window * (self.result_bytes or 0)
-        if len(self.pending) > 1 and record_bytes + expected_bytes > MAX_BYTES:
-            return True
-
-        # Keep the window smaller until the first reply shows how large the results are.
-        has_estimate = self.result_bytes is not None
-        if self.max_calls:
-            records_per_call = RECORDS_PER_CALL if has_estimate else INITIAL_RECORDS_PER_CALL
-            return self.records_in_window >= self.max_calls * records_per_call
-
-        pieces_per_actor = PIECES_PER_ACTOR if has_estimate else 1
-        return len(self.pending) >= self.actor_count * pieces_per_actor
-
-    def offer(self, pending: Pending, site: Site = Site.ACTORS) -> None:
+    def ask(self, items: Sequence[bytes], needed: int) -> Answer:
         reused = 0
-        if self.saved_calls and self.user_function.max_failures is not None:
+        if items and self.saved_calls and self.user_function.max_failures is not None:
             reused = self.saved_calls.take_reused_records()
 
-        piece = Piece(pending.unsaved(), self.lane, self.max_calls, reused)
-        local_actors = self.actor_config.local_actors
-        if local_actors is None:
-            return self.send(site, pending.number, piece)
+        ask = functools.partial(self.lane.ask, items, needed, reused)
+        if self.actor_config.local_actors is None:
+            return ask()
+        return self.local_actor.exchange(ask, waits=needed > 0)
 
-        if self.function not in local_actors:
-            from gristmill._calls.actor import actor_of
+    @functools.cached_property
+    def local_actor(self) -> LocalActor:
+        from gristmill._calls.actor import actor_of
+        from gristmill._calls.local_actor import LocalActor
 
-            instance = self.actor_config.instances.get(self.function)
-            actor = actor_of(
-                self.user_function, self.actor_config.seeds, number=0, count=1, instance=instance
+        config = self.actor_config
+        assert config.local_actors is not None
+        if self.function not in config.local_actors:
+            actor = actor_of(self.user_function, config.seeds, config.instances.get(self.function))
+            actor.watch = config.watched.of_actor(self.function, actor.call)
+            config.local_actors[self.function] = actor
+        return LocalActor(config.local_actors[self.function], self.lane)
+
+    def take_notice(self, message: Message) -> None:
+        if message.topic is Topic.REMARKS:
+            merge_remarks(message)
+            return
+        if message.topic is Topic.BROKEN:
+            raise Forwarded(json.loads(bytes(message.first)))
+
+        name = profile.name_of(self.user_function.call)
+        if message.topic is Topic.LOST:
+            note(f"repeats calls of {name}, because {str(message.first, 'utf-8')}")
+        else:
+            note(
+                f"makes only {message.rows} calls of {name} at once in an interpreter of a "
+                "cluster; for more, make the function async, or add interpreters=..."
             )
-            actor.watch = self.actor_config.watched.of_actor(self.function, actor.call)
-            local_actors[self.function] = actor
 
-        save = functools.partial(tables.save, self.task.streams, tables.NO_TICKET)
-        actor = local_actors[self.function]
-        self.local_polls[pending.number] = actor.begin_locally(piece, save)
-
-    def receive(self, pending: Pending, waits: bool) -> bool:
-        """Stores the next reply's outcomes in `pending`. Returns whether a reply arrived."""
-        reply = self.next_reply(pending, waits)
-        if not reply:
-            return False
-
-        profile.merge(reply.times)
-        figures.merge(reply.incidents)
-        self.measure(reply.outcomes)
-        seconds_per_call = reply.seconds / calls_in(reply.outcomes)
-        self.seconds = max(seconds_per_call, SECONDS_DECAY * self.seconds)
-        if self.may_use_runs:
-            self.choose_run_length()
-
-        pending.outcomes = deque(reply.outcomes)
-        if reply.evidence_of_state:
-            self.abandon()
-            error = UserError(
-                f"{profile.name_of(self.user_function.call)} {CHANGES_SHARED_OBJECT}, but "
-                "gets a copy of each record; let it return a new object instead"
-            )
-            error.has_record = False
-            raise error
-        return True
-
-    def choose_run_length(self) -> None:
-        # Add a nanosecond and a byte, so that no divisor is zero.
-        by_time = PIECE_SECONDS / (self.seconds + 1e-9)
-        by_size = PIECE_BYTES / (self.record_bytes + (self.result_bytes or 0) + 1)
-        length = int(min(by_time, by_size) / MIN_RUNS_PER_PIECE)
-        self.run_length = max(1, min(length, runs.MAX_RECORDS))
-
-    def next_reply(self, pending: Pending, waits: bool) -> Reply | None:
-        if self.actor_config.local_actors is not None:
-            poll = self.local_polls[pending.number]
-            try:
-                return poll(waits)
-            except KeepsState:
-                self.abandon()
-                raise
-
-        # With a minimum of 0, the program waits briefly for an outcome.
-        min_waiting = 0 if waits else 1
-        answer = self.ask(Site.ACTORS, pending.number, min_waiting)
-        self.actor_count = answer.interpreters
-        if answer.kind is Answer.CRASH:
-            raise Crash(bytes(answer.payload))
-        if answer.kind is Answer.FAILURE:
-            self.abandon()
-            failure = json.loads(bytes(answer.payload))
-            raise Forwarded(failure)
-        if answer.kind is Answer.OUTCOMES:
-            return reply_of(answer.payload)
-        return None
-
-    def measure(self, outcomes: list[Outcome]) -> None:
-        bytes_per_call = bytes_of_results(outcomes) / calls_in(outcomes)
-        last_estimate = self.result_bytes or 0
-        self.result_bytes = max(bytes_per_call, BYTES_DECAY * last_estimate)
-
-    def advance(self) -> None:
-        self.advance_if_ready(waits=True)
-
-    def advance_if_ready(self, waits: bool) -> bool:
-        pending = self.pending[0]
-        try:
-            if pending.outcomes is None:
-                has_reply = self.receive(pending, waits)
-                if not has_reply:
-                    return False
-        except Crash as crash:
-            self.note_crash(crash, pending)
-
-        self.records_in_window -= pending.record_count
-        self.pass_on()
-        self.local_polls.pop(pending.number, None)
-        return True
-
-    def note_crash(self, crash: Crash, pending: Pending) -> None:
-        self.crashed.add(pending.number)
-        note(
-            f"repeats calls of {profile.name_of(self.user_function.call)} one by one, because "
-            f"their interpreter exited: {crash}"
-        )
+    def pass_on(self) -> None:
+        self.records_in_window -= self.pending[0].record_count
+        super().pass_on()
 
     def computed(self, pending: Pending, item: Item) -> Iterator[Record]:
-        if item.is_run:
-            yield from self.results_of_run(pending, item)
-            return
+        run = pending.runs.get(id(item))
+        row = 0
+        has_streamed = False
+        while row < item.rows:
+            part = self.next_part()
+            if run:
+                self.move_within(run, row, pending)
 
-        if pending.number not in self.crashed:
-            try:
-                outcome = self.next_outcome(pending)
-            except Crash as crash:
-                self.note_crash(crash, pending)
+            if part.topic is Topic.STOPPED:
+                raise self.too_many_failures(part)
+            if part.topic is Topic.CRASHED:
+                yield from self.results(self.outcome_of_crash(part, item, row, has_streamed))
+            elif run:
+                yield from self.results_of_run(self.outcome_in(part), run, row, pending)
             else:
-                yield from self.streamed(pending, outcome)
-                return
-        yield from self.call_alone(item)
+                yield from self.results(self.outcome_in(part))
 
-    def results_of_run(self, pending: Pending, item: Item) -> Iterator[Record]:
-        run = pending.runs[id(item)]
-        position = self.task.position
-        cursor = self.cursor
+            has_streamed = part.topic is Topic.MORE
+            row += part.rows
 
-        def move_to(index: int) -> None:
-            position.piece_position = (run.offsets[index], pending.progress)
-            if cursor:
-                cursor.piece_position = run.places[index]
+    def outcome_in(self, part: Message) -> Outcome:
+        outcome = outcome_of(part.first)
+        if self.actor_config.local_actors is None:
+            return outcome
+        return self.local_actor.callee.with_kept_error(outcome)
 
-        outcomes = self.outcomes_of_run(pending)
-        if outcomes is None:
-            for index, record in enumerate(unpacked(item.data)):
-                move_to(index)
-                yield from self.call_alone(Item(packed(record), item.file, key=b""))
-            return
+    def move_within(self, run: Run, row: int, pending: Pending) -> None:
+        self.task.position.piece_position = (run.offsets[row], pending.progress)
+        if self.cursor:
+            self.cursor.piece_position = run.places[row]
 
-        for outcome in outcomes:
-            for called in self.results(outcome):
-                for index, result in called.results:
-                    move_to(index)
-                    yield unpacked(result) if type(result) is Packed else result
-                move_to(called.last)
+    def results_of_run(
+        self, outcome: Outcome, run: Run, first_row: int, pending: Pending
+    ) -> Iterator[Record]:
+        for results in self.results(outcome):
+            for index, result in results:
+                self.move_within(run, first_row + index, pending)
+                yield unpacked(result) if type(result) is Packed else result
 
-    def outcomes_of_run(self, pending: Pending) -> list[Outcome] | None:
-        """None if the actor has crashed before the end of the run."""
-        if pending.number in self.crashed:
-            return None
+    def too_many_failures(self, part: Message) -> TooManyFailures:
+        stop = json.loads(bytes(part.first))
+        function = self.user_function
+        return TooManyFailures(
+            f"{function.name} has failed for {stop['failed']} of {stop['rows']} records, so the "
+            f"job stops at max_failures={function.max_failures:g}; the last error was "
+            f"{stop['last_reason']}"
+        )
 
-        outcomes: list[Outcome] = []
-        try:
-            while not outcomes or not outcomes[-1].is_last:
-                outcomes.append(self.next_outcome(pending))
-        except Crash as crash:
-            self.note_crash(crash, pending)
-            return None
-        return outcomes
-
-    def next_outcome(self, pending: Pending) -> Outcome:
-        while not pending.outcomes:
-            self.receive(pending, waits=True)
-        return pending.outcomes.popleft()
-
-    def streamed(self, pending: Pending, outcome: Outcome) -> Iterator[Record]:
-        """Yields the results of one call: those in `outcome`, then those in the call's remaining
-        outcomes.
-        """
-        yield from self.results(outcome)
-        while not outcome.is_last:
-            try:
-                outcome = self.next_outcome(pending)
-            except Crash as crash:
-                raise UserError(
-                    "the function crashed its interpreter after its first results were passed "
-                    f"on: {crash}"
-                ) from None
-            yield from self.results(outcome)
-
-    def call_alone(self, item: Item) -> Records:
-        """Runs one call alone in an actor, so that a crash can be blamed on this record."""
-        for _ in range(self.user_function.retries + 1):
-            pending = Pending(next(self.piece_numbers))
-            pending.items.append(item)
-            self.offer(pending, Site.LONE_ACTOR)
-            try:
-                outcome = self.next_outcome(pending)
-                return self.streamed(pending, outcome)
-            except Crash as crash:
-                or_timeout = ", or exceeded its time limit" if self.user_function.timeout else ""
-                error = crash.after(f"the function crashed its interpreter{or_timeout}: ")
+    def outcome_of_crash(self, part: Message, item: Item, row: int, has_streamed: bool) -> Outcome:
+        """Skips the record that has crashed its interpreter, or raises."""
+        crash = json.loads(bytes(part.first))
+        reason = crash["what"]
+        if has_streamed:
+            raise UserError(f"{reason}; its first results were already passed on")
 
         record = unpacked(item.data)
+        if item.is_run:
+            record = record[row]
+        elif part.rows < item.rows:
+            record = record[row : row + part.rows]
+
         self.task.position.current = record
-        if not self.user_function.skips:
+        function = self.user_function
+        if not function.skips:
+            error = UserError(reason)
+            error.advice = crash["advice"]
             raise error
 
-        if self.user_function.is_divisible and len(record) > 1:
-            return self.call_halves(record, item.file)
-
-        reason = str(error)
-        self.crashed_records += 1
-        check_failures(self.user_function, self.crashed_records, self.rows_added, reason)
-
-        skip = skip_of(self.user_function, reason, item.file, record)
-        nulls = list(map(packed, self.user_function.results_of_failure(record)))
-        return self.results(Outcome(nulls, tally=({}, [skip])))
-
-    def call_halves(self, batch: Record, file: str | None) -> Iterator[Record]:
-        for half, _ in halves(batch):
-            item = Item(packed(half, is_batch=True), file, key=b"")
-            yield from self.call_alone(item)
+        nulls = list(map(packed, function.results_of_failure(record, row)))
+        return Outcome(nulls, tally=({}, [skip_of(function, reason, item.file, record)]))

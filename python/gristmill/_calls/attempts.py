@@ -1,18 +1,16 @@
-"""Calls a function on one record at a time, with retries, a timeout and skipping.
+"""Calls a function on one record at a time.
 
-Tasks and actors both use this module. Error messages read the record from the local variable
-`record`, so keep that name.
+A task makes the first attempts for its records here, and those that the dispatcher then asks for.
+An actor makes single attempts. Error messages read the record from the local variable `record`, so
+keep that name.
 """
 
 from __future__ import annotations
 
 import base64
 import contextlib
-import faulthandler
 import functools
-import os
 import pickle
-import random
 import signal
 import threading
 import time
@@ -22,30 +20,24 @@ from typing import Any, Callable, Iterator
 
 from gristmill._calls.awaiting import READY, awaited
 from gristmill._calls.copies import Held, restored, snapshot
-from gristmill._calls.function import FLAT, Function, ResultsOf, halves
-from gristmill._calls.responses import PAUSE, retry_after
-from gristmill._calls.service import Gate
+from gristmill._calls.function import FLAT, Function, ResultsOf
+from gristmill._calls.lane import Lane
+from gristmill._calls.messages import Attempt, LastResort, Message
+from gristmill._calls.responses import retry_after
 from gristmill._calls.verdicts import Verdict
 from gristmill._codec.batches import formatted
 from gristmill._codec.classes import dumps
 from gristmill._codec.detached import all_detached
-from gristmill._script import process
 from gristmill._script.context import Scope, Skip
 from gristmill._script.effects import effects_of
 from gristmill._script.failures import Restart, UserError
 from gristmill._script.masking import masked
 from gristmill._script.values import IMMUTABLE, shown
+from gristmill._task.frames import Topic
 from gristmill._task.position import Position
 from gristmill._task.tracebacks import reason_of
 from gristmill._task.writer import Record, Records, UserFunction
 
-# The delay before the first retry, and the maximum delay, in seconds. The delay doubles with each
-# retry, and jitter shortens it by up to half.
-BACKOFF = 0.1
-MAX_BACKOFF = 30.0
-JITTER = random.SystemRandom()
-# Seconds that a call may run beyond its time limit before its interpreter exits.
-GRACE = 2.0
 # Maximum compressed size in bytes of a skipped record. A larger record is still reported, but its
 # content is not stored.
 MAX_SKIPPED = 256 << 10
@@ -68,16 +60,23 @@ def is_record_error(error: BaseException) -> bool:
     return type(error).__name__ == "CancelledError"
 
 
-def backoff(function: Function, retry: int, error: BaseException) -> float:
-    """The seconds that a call waits after this error."""
-    delay = min(BACKOFF * 2.0**retry, MAX_BACKOFF)
-    jitter = JITTER.uniform(0.5, 1)
-    if function.max_pause is not None:
-        # The gate keeps to the wait that the service has asked for.
-        return delay * jitter
+def react_to(error: BaseException, function: Function, attempt: Attempt) -> Message:
+    """What the dispatcher has said to do about this error, as a message that lacks its payloads."""
+    if not is_record_error(error):
+        return Message(Topic.FAILED)
 
-    asked = min(retry_after(error, time.time()), PAUSE)
-    return max(delay * jitter, asked)
+    function.count_failure(error)
+    asked = retry_after(error, time.time())
+    if attempt.may_retry and function.is_retried(error):
+        function.count_retries(1)
+        return Message(Topic.RETRY, number=asked)
+
+    if attempt.last_resort == LastResort.HALVE:
+        function.count_retries(2)
+        return Message(Topic.HALVES, number=asked)
+    if attempt.last_resort == LastResort.SKIP:
+        return Message(Topic.SKIPPED, number=asked)
+    return Message(Topic.FAILED)
 
 
 def timed_out(function: Function) -> TimeoutError:
@@ -125,8 +124,8 @@ class Attempts:
     complete_skip: Callable[[Skip], Skip] | None = None
     # Learns whether a call has succeeded. Set only in a task.
     verdict: Verdict | None = None
-    # Admits each attempt. Set only in an actor.
-    gate: Gate | None = None
+    # Makes the lane for a record that has failed. Set only in a task.
+    new_lane: Callable[[], Lane] | None = None
 
     def __init__(
         self,
@@ -151,8 +150,6 @@ class Attempts:
         self.may_fail = bool(function.retries or function.skips)
         # The copy of a record that the last retry has got, until `called_with` takes it.
         self.retried: list[Record] = []
-        # While a batch is halved: the index in it of the current part's first row.
-        self.first_row = 0
 
     @functools.cached_property
     def call(self) -> UserFunction:
@@ -181,11 +178,11 @@ class Attempts:
     def results(self, records: Records, position: Position | None) -> Iterator[Record]:
         function = self.call
         counts = self.scope.counts
-        may_fail = self.may_fail
+        recovers = self.may_fail and self.new_lane is not None
         verdict = self.verdict
-        is_direct = not (self.function.timeout or self.gate) and self.function.reads is None
+        is_direct = not self.function.timeout and self.function.reads is None
         is_plain_map = self.function.method == "map" and is_direct and not self.function.returns
-        needs_snapshot = may_fail and not position
+        needs_snapshot = recovers and not position
         for record in records:
             original = record
             if needs_snapshot and type(record) not in IMMUTABLE:
@@ -200,10 +197,12 @@ class Attempts:
                 else:
                     returned = self.attempt(record)
             except BaseException as error:
-                if not may_fail or not is_record_error(error):
+                if not self.may_fail or not is_record_error(error):
                     raise
 
                 self.scope.reset(counts_before)
+                if not recovers:
+                    raise
                 if position:
                     original = snapshot(position.original())
                 # If recovery fails, the error message reads this variable.
@@ -270,17 +269,10 @@ class Attempts:
         function = self.call
         return function(self.function.declared_row(record))
 
+    def price(self, record: Record) -> float:
+        return self.function.cost_of(record)
+
     def attempt(self, record: Record) -> Records:
-        if not self.gate:
-            return self.in_time(record)
-
-        cost = self.function.cost_of(record)
-        while seconds := self.gate.admit(cost):
-            time.sleep(seconds)
-        with self.gate.service.attempt(record):
-            return self.in_time(record)
-
-    def in_time(self, record: Record) -> Records:
         if not self.function.timeout:
             return self.called(record)
         try:
@@ -299,7 +291,7 @@ class Attempts:
         if type(results) in (list, tuple):
             return results
 
-        must_end = self.may_fail or bool(self.function.timeout or self.gate)
+        must_end = self.may_fail or bool(self.function.timeout)
         if self.may_reuse_objects:
             # `Held` does not copy the objects that compare by identity.
             results = all_detached(results)
@@ -342,54 +334,75 @@ class Attempts:
             ) from None
 
     def recovered(self, error: BaseException, original: Record) -> Records:
-        """Retries a record whose first attempt failed.
-
-        If all retries fail, skips the record or raises the last error.
-        """
-        self.function.count_failure(error)
-        for retry in range(self.function.retries):
-            if not self.function.is_retried(error):
-                break
-
-            time.sleep(backoff(self.function, retry, error))
-            self.function.count_retry()
-            counts_before = self.scope.counts.copy()
-            try:
-                self.retried = [restored(original)]
-                results = self.attempt(self.retried[0])
-            except BaseException as retry_error:
-                if not is_record_error(retry_error):
-                    raise
-                self.scope.reset(counts_before)
-                self.function.count_failure(retry_error)
-                error = retry_error
-            else:
-                if self.verdict:
-                    self.verdict.succeed()
-                return results
-
+        """The results of a record whose first attempt has failed. `original` is its snapshot."""
+        function = self.function
         record = restored(original)
-        if not self.function.skips:
-            raise error
-        if self.function.is_divisible and len(record) > 1:
-            return self.held(self.results_of_halves(record), must_end=False)
+        rows = function.rows_in(record)
+        if rows > 1:
+            parts = self.follow_dispatcher(error, original, record)
+            return self.held(chain.from_iterable(parts), must_end=False)
+        if function.retries:
+            (results,) = self.follow_dispatcher(error, original, record)
+            return results
 
-        reason = reason_of(error)
-        if self.gate:
-            self.gate.service.give_up(reason)
+        function.count_failure(error)
+        return self.skip(error, record, row=0)
 
-        skip = skip_of(self.function, reason, self.scope.file, record)
+    def follow_dispatcher(
+        self, first_error: BaseException, original: Record, whole: Record
+    ) -> Iterator[Records]:
+        """Makes the further attempts for a record, or for the parts of a batch.
+
+        Yields the results of each part that has succeeded or is skipped. `whole` is a copy of the
+        record that no function gets.
+        """
+        assert self.new_lane, "only a task recovers"
+        rows = self.function.rows_in(whole)
+        error: BaseException | None = first_error
+        with contextlib.closing(self.new_lane()) as lane:
+            for attempt in lane.attempts_for(rows):
+                part = original
+                if attempt.rows < rows:
+                    part = snapshot(whole[attempt.first_row : attempt.first_row + attempt.rows])
+
+                if error is None:
+                    results, error = self.attempt_again(part)
+                if error is None:
+                    lane.end(attempt, Message(Topic.DONE, attempt.rows))
+                    yield results
+                    continue
+
+                message = react_to(error, self.function, attempt)
+                if message.topic is Topic.FAILED:
+                    raise error
+
+                lane.end(attempt, message)
+                if message.topic is Topic.SKIPPED:
+                    yield self.skip(error, restored(part), attempt.first_row)
+                error = None
+
+    def attempt_again(self, original: Record) -> tuple[Records, BaseException | None]:
+        counts_before = self.scope.counts.copy()
+        self.retried = [restored(original)]
+        try:
+            results = self.attempt(self.retried[0])
+        except BaseException as error:
+            if not is_record_error(error):
+                raise
+            self.scope.reset(counts_before)
+            return (), error
+
+        if self.verdict:
+            self.verdict.succeed()
+        return results, None
+
+    def skip(self, error: BaseException, record: Record, row: int) -> Records:
+        """Lists a record as skipped, or this row of a batch, and returns what takes its place."""
+        skip = skip_of(self.function, reason_of(error), self.scope.file, record)
         if self.complete_skip:
             skip = self.complete_skip(skip)
         self.scope.skip(skip)
-        return self.function.results_of_failure(record, self.first_row)
-
-    def results_of_halves(self, batch: Record) -> Iterator[Record]:
-        first_row = self.first_row
-        for half, self.first_row in halves(batch, first_row):
-            self.function.count_retry()
-            yield from self.results((half,), position=None)
-        self.first_row = first_row
+        return self.function.results_of_failure(record, row)
 
 
 def expire(*_: object) -> None:
@@ -404,11 +417,6 @@ def alarm(seconds: float) -> Iterator[None]:
     """
     with contextlib.ExitStack() as stack:
         if threading.current_thread() is threading.main_thread():
-            if process.is_supervised:
-                null = stack.enter_context(open(os.devnull, "w"))
-                faulthandler.dump_traceback_later(seconds + GRACE, exit=True, file=null)
-                stack.callback(faulthandler.cancel_dump_traceback_later)
-
             previous = signal.signal(signal.SIGALRM, expire)
             stack.callback(signal.signal, signal.SIGALRM, previous)
             # Setting the timer to zero seconds cancels it.

@@ -12,7 +12,7 @@ from typing import Any, Callable, Iterator, Sequence
 from gristmill._calls import opened, tables
 from gristmill._calls.attempts import Attempts
 from gristmill._calls.copies import packed_if_exact, unpacked
-from gristmill._calls.outcomes import MAX_RESULT_BYTES, Outcome
+from gristmill._calls.outcomes import MAX_RESULT_BYTES, Files, Outcome
 from gristmill._calls.saved import SavedCalls
 from gristmill._calls.tables import NO_TICKET, Key
 from gristmill._calls.watch import Watch
@@ -136,7 +136,7 @@ class DirectCalls:
         results: Sequence[Record],
         counts: dict[str, int],
         reads_file: bool,
-        files: opened.Files,
+        files: Files,
     ) -> list[bytes]:
         """Returns the packed results that it has saved."""
         self.saved_calls.count_made(1)

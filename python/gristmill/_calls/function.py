@@ -11,7 +11,6 @@ from typing import Any, Callable, Collection, Iterator, NamedTuple, Sequence, Tu
 from weakref import WeakKeyDictionary
 
 from gristmill._calls import row_results
-from gristmill._calls.rates import Rate
 from gristmill._calls.responses import status_of
 from gristmill._calls.retry_on import is_chosen
 from gristmill._codec.array_columns import results_with_arrays
@@ -33,6 +32,8 @@ from gristmill._task.writer import Record, Records, UserFunction
 ResultsOf = Callable[[Record, Any], Records]
 # Classes of exceptions and HTTP statuses, or a predicate.
 RetryOn = Union[Tuple[Union[type, int], ...], Callable[[BaseException], object]]
+# An amount of calls or of their cost, and the seconds in which a service allows it.
+Rate = Tuple[float, float]
 # The proof of each function over batches, from its first call in this interpreter.
 FIRST_PROOFS: WeakKeyDictionary[FunctionType, Proof] = WeakKeyDictionary()
 
@@ -106,7 +107,7 @@ class Function(NamedTuple):
 
     @property
     def has_gate(self) -> bool:
-        """Whether its attempts pass a gate of `service.py`, which only an actor has."""
+        """Whether the dispatcher must admit even a first attempt, so that an actor makes it."""
         may_stop_early = self.max_failures is not None and not self.may_always_fail
         return self.is_paced or bool(self.max_pause) or may_stop_early
 
@@ -149,6 +150,10 @@ class Function(NamedTuple):
     def is_divisible(self) -> bool:
         """Whether a failed batch is split in half and retried."""
         return self.method == "map_batches"
+
+    def rows_in(self, record: Record) -> int:
+        """The rows of a record or a batch that can fail by themselves."""
+        return max(len(record), 1) if self.is_divisible else 1
 
     @property
     def is_concurrent(self) -> bool:
@@ -230,8 +235,8 @@ class Function(NamedTuple):
     def count_failure(self, error: BaseException) -> None:
         figures.count_failure(self.call, error, status_of(error))
 
-    def count_retry(self) -> None:
-        figures.count_retry(self.call)
+    def count_retries(self, count: int) -> None:
+        figures.count_retries(self.call, count)
 
     def is_retried(self, error: BaseException) -> bool:
         if self.retry_on is None:

@@ -8,7 +8,6 @@ save slow calls.
 
 from __future__ import annotations
 
-from collections import deque
 from itertools import chain, islice
 from time import perf_counter, process_time
 from typing import Callable, Iterable, Iterator, NamedTuple, Sequence
@@ -17,34 +16,30 @@ from gristmill._calls import opened, tables
 from gristmill._calls.attempts import Attempts
 from gristmill._calls.copies import MAX_PARTS, Changes, packed_if_exact, unpacked
 from gristmill._calls.direct import DirectCalls
+from gristmill._calls.lane import Answer, Lane
+from gristmill._calls.messages import Message, parse_attempts
 from gristmill._calls.outcomes import (
+    CHANGES_SHARED_OBJECT,
     MAX_RESULT_BYTES,
     REPLY_BYTES,
     Item,
     Outcome,
-    Piece,
-    Reply,
-    bytes_of_results,
     gather,
-    piece_of,
-    reply_of,
+    item_of,
+    merge_remarks,
+    outcome_of,
+    take_remarks,
 )
 from gristmill._calls.saved import SavedCalls
 from gristmill._calls.watch import Watch
-from gristmill._calls.window import (
-    CHANGES_SHARED_OBJECT,
-    PIECE_BYTES,
-    PIECE_SECONDS,
-    Pending,
-    Window,
-)
+from gristmill._calls.window import Pending, Window
 from gristmill._codec.batches import Empty
 from gristmill._script import context, process
 from gristmill._script.failures import Restart
 from gristmill._script.user_warnings import note
 from gristmill._script.values import IMMUTABLE
-from gristmill._task import figures, profile
-from gristmill._task.frames import TICKET, Answer, Site, Up
+from gristmill._task import profile
+from gristmill._task.frames import NO_LANE, Topic, Up
 from gristmill._task.selections import Selection
 from gristmill._task.task import Task
 from gristmill._task.writer import Record, Records, UserFunction, Writer
@@ -75,16 +70,7 @@ MAX_PAUSE = 0.25
 CLEARLY_SLOW_SECONDS = 0.5
 # The same threshold for the total of several consecutive trials.
 REPEATEDLY_SLOW_SECONDS = 2 * STRETCH_SECONDS
-# Pieces per helper that may wait to be taken, before the task takes some back.
-WAITING_PER_HELPER = 2
-# With more helpers than this, pieces grow in proportion.
-FEW_HELPERS = 8
-# The weight of the latest reply in the averages per record.
-REPLY_WEIGHT = 0.25
-# Maximum pending pieces per helper, and maximum bytes of all their records.
-MAX_PIECES = 16
-MAX_BYTES = 32 << 20
-# Once helpers have returned `MAX_REFUSALS` pieces without any result, sharing pauses for
+# Once helpers have returned `MAX_REFUSALS` calls without any result, sharing pauses for
 # `REFUSAL_PAUSE` seconds. Each further pause is twice as long.
 MAX_REFUSALS = 3
 REFUSAL_PAUSE = 2.0
@@ -94,8 +80,6 @@ SAVE_SECONDS = 1e-3
 SAVE_SECONDS_PER_BYTE = 2e-8
 # The positions of all parts of a record: the record itself, and its first items.
 ALL_PARTS = range(MAX_PARTS + 1)
-# The flag in an `OUTCOMES` frame that marks the last reply for a piece.
-LAST_REPLY = b"\1"
 
 
 class Stage(NamedTuple):
@@ -128,8 +112,8 @@ class Helpers(Window):
     ) -> None:
         if not (may_share or stage.has_options):
             saved_calls = None
-        window_number = len(task.windows)
-        super().__init__(task, out, window_number, saved_calls, is_fresh)
+        lane = Lane(task.streams, "helpers", function=len(task.windows))
+        super().__init__(task, out, lane, saved_calls, is_fresh)
         self.stage = stage
         self.may_share = may_share
         self.has_shared = False
@@ -137,7 +121,6 @@ class Helpers(Window):
         self.stretch_length = 1
         self.pause = STRETCH_SECONDS
         self.next_trial = 0.0
-        self.refusals = 0
         self.refusal_pause = REFUSAL_PAUSE
 
         # Total seconds and number of the consecutive trials that have found the stage slow.
@@ -152,10 +135,16 @@ class Helpers(Window):
         # results per record.
         self.sample: tuple[Record, Record, float] | None = None
 
-        # The number of helpers (0 unless the task is sharing), and the number of offered pieces
-        # that no helper has taken.
+        # The number of helpers, which is 0 unless the task is sharing, and the seconds and the
+        # bytes of a call when that began.
         self.helper_count = 0
-        self.waiting_pieces = 0
+        self.measured: tuple[float, float] | None = None
+        # The submitted items that have not been passed on, by their number in the lane.
+        self.submitted: dict[int, tuple[Pending, Item]] = {}
+        self.passed_on = 0
+        # The outcomes of the calls that this task has made early, by `id` of their item.
+        self.made_ahead: dict[int, Outcome] = {}
+
         # Minimum seconds that a call must take to be worth saving, estimated from the size of the
         # last call.
         self.min_seconds_to_save = 0.0 if stage.has_options else SAVE_SECONDS
@@ -419,10 +408,12 @@ class Helpers(Window):
             rest = chain(taken_back, rest)
         return Outcome(results, tally, failure, rest=rest)
 
-    def compute(self, piece: Piece, pending: Pending) -> Reply:
-        """Makes the calls of a piece, until one fails or the reply is full.
+    def compute(
+        self, items: Sequence[tuple[Pending | None, Item]]
+    ) -> tuple[list[Outcome], str | None]:
+        """Makes calls until one fails or the results are large. Also returns evidence of state.
 
-        `pending` locates its records in the task's input. A helper's is empty.
+        Each item comes with the piece that locates it in the task's input. A helper has none.
         """
         outcomes: list[Outcome] = []
         evidence_of_state = None
@@ -430,50 +421,55 @@ class Helpers(Window):
         position = self.task.position
         current = position.current
         piece_position = position.piece_position
-        offsets = dict(zip(map(id, pending.items), pending.offsets))
-        self.build_instance()
-        started = perf_counter()
-        for item in piece.items:
-            if offsets:
-                position.piece_position = (offsets[id(item)], pending.progress)
-            place_before = self.move_cursor(pending.places.get(id(item)))
-            record = unpacked(item.data)
-            outcome, evidence_of_state = self.call(record, item)
-            self.move_cursor(place_before)
+        place_before = self.move_cursor(None)
+        for pending, item in items:
+            if pending:
+                position.piece_position = (pending.offsets[id(item)], pending.progress)
+                self.move_cursor(pending.places.get(id(item)))
+            outcome, evidence_of_state = self.call(unpacked(item.data), item)
 
             outcomes.append(outcome)
             size += sum(map(len, outcome.results))
             is_incomplete = outcome.failure is not None or outcome.rest
-            if is_incomplete or evidence_of_state:
-                break
-            if size > REPLY_BYTES:
+            if is_incomplete or evidence_of_state or size > REPLY_BYTES:
                 break
 
-        seconds = perf_counter() - started
+        self.move_cursor(place_before)
         position.current = current
         position.piece_position = piece_position
-        times = profile.take()
-        evidence_of_state = evidence_of_state or self.watch.evidence(is_final=True)
-        return Reply(outcomes, seconds, times, evidence_of_state, figures.take())
+        return outcomes, evidence_of_state or self.watch.evidence(is_final=True)
 
-    def help(self, piece: bytes) -> None:
+    def help(self, attempts: bytes) -> None:
         self.task.is_helper = True
+        items = [(None, item_of(attempt.payload)) for attempt in parse_attempts(attempts)]
         try:
-            reply = self.compute(piece_of(piece), Pending(number=0))
+            self.build_instance()
+            started = perf_counter()
+            outcomes, evidence_of_state = self.compute(items)
+            seconds = perf_counter() - started
         except Restart:
-            reply = Reply.empty()
+            outcomes = []
+            evidence_of_state = None
+            seconds = 0.0
 
         # Drop the last outcome, so that the task repeats that call. A function may fail only in the
         # helper, for example because its model does not fit on the GPU a second time.
-        if reply.outcomes and self.must_repeat(reply.outcomes[-1]):
-            reply.outcomes.pop()
+        if outcomes and self.must_repeat(outcomes[-1]):
+            outcomes.pop()
             note(
                 "repeats a call in its task: it failed in a helper, or its results are too "
                 "large or cannot be copied"
             )
 
-        ticket = TICKET.pack(tables.NO_TICKET)
-        self.task.streams.write(Up.OUTCOMES, ticket, LAST_REPLY, reply.packed())
+        messages = [take_remarks(evidence_of_state)]
+        for outcome in outcomes:
+            topic = Topic.DONE if outcome.failure is None else Topic.FAILED
+            messages.append(Message(topic, rows=1, first=outcome.packed()))
+        messages.append(Message(Topic.ENDED, number=seconds))
+
+        # The task knows which call it has offered.
+        packed_messages = [message.packed(call=0) for message in messages]
+        self.task.streams.write(Up.REPORTS, NO_LANE, *packed_messages)
 
     def must_repeat(self, outcome: Outcome) -> bool:
         if outcome.rest:
@@ -518,11 +514,10 @@ class Helpers(Window):
         started = perf_counter()
         threshold = REPEATEDLY_SLOW_SECONDS if self.slow_trials > 1 else CLEARLY_SLOW_SECONDS
         if sample and self.slow_seconds > threshold:
-            answer = self.ask(Site.HELPERS, number=0, min_waiting=1)
+            helper_count = self.lane.ask().helpers
             started = perf_counter()
-            self.helper_count = 0
-            if answer.interpreters:
-                self.try_to_share(answer.interpreters, sample)
+            if helper_count:
+                self.try_to_share(helper_count, sample)
         elif self.slow_trials:
             return
 
@@ -542,6 +537,7 @@ class Helpers(Window):
             note(f"gives {self.name()} no helpers, because it {evidence_of_state}")
         else:
             self.helper_count = helper_count
+            self.measured = self.seconds, self.bytes
 
     def name(self) -> str:
         return " or ".join(map(profile.name_of, self.stage.functions))
@@ -570,7 +566,7 @@ class Helpers(Window):
         return measure(result, results_per_record, is_strict=not stage.is_last, is_batch=False)
 
     def is_worth_sharing(self) -> bool:
-        if not self.may_share or self.refusals >= MAX_REFUSALS:
+        if not self.may_share or self.answer.refusals >= MAX_REFUSALS:
             return False
 
         overhead = PER_RECORD + PER_BYTE * self.bytes + PER_PACKING * self.packing_seconds
@@ -578,15 +574,21 @@ class Helpers(Window):
 
     def stop_sharing(self) -> None:
         self.drain()
-        if self.refusals >= MAX_REFUSALS:
+        if self.answer.refusals >= MAX_REFUSALS:
             self.next_trial = perf_counter() + self.refusal_pause
-            self.refusals = 0
             self.refusal_pause *= 2
 
+        self.close_lane()
         self.helper_count = 0
         self.slow_trials = 0
         self.slow_seconds = 0.0
         self.next_trial = max(self.next_trial, perf_counter() + self.pause)
+
+    def close_lane(self) -> None:
+        super().close_lane()
+        self.submitted.clear()
+        self.passed_on = 0
+        self.made_ahead.clear()
 
     def restart_for(self, evidence_of_state: str | None) -> None:
         """Restarts the task without helpers, if they may have changed its results."""
@@ -606,107 +608,55 @@ class Helpers(Window):
             return False
 
         self.add(record, data)
-        # Each piece costs the task some overhead, so use larger pieces when there are many helpers.
-        max_seconds = PIECE_SECONDS * max(1, self.helper_count / FEW_HELPERS)
-        piece_length = len(self.current.items)
-        piece_seconds = piece_length * self.seconds
-        piece_bytes = max(self.current.bytes, piece_length * self.bytes)
-        if piece_seconds < max_seconds and piece_bytes < PIECE_BYTES:
-            return True
-
-        self.end_piece()
-        self.reduce_backlog()
-        while self.is_full():
-            self.advance()
-
-        if not self.helper_count or not self.is_worth_sharing():
-            self.stop_sharing()
+        if self.is_piece_complete():
+            self.send_piece()
+            if not self.helper_count or not self.is_worth_sharing():
+                self.stop_sharing()
         return True
 
-    def reduce_backlog(self) -> None:
-        """Takes replies and pieces, until no more pieces wait than the helpers will soon need."""
-        while True:
-            max_waiting = WAITING_PER_HELPER * self.helper_count
-            if self.waiting_pieces <= max_waiting:
-                return
+    def end_piece(self) -> None:
+        for item in self.current.unsaved():
+            self.has_shared = True
+            self.submitted[self.passed_on + len(self.submitted)] = self.current, item
+        super().end_piece()
 
-            has_taken = self.take(min_waiting=max_waiting + 1)
-            if not has_taken:
-                return
+    def ask(self, items: Sequence[bytes], needed: int) -> Answer:
+        answer = self.lane.ask(items, needed, measured=self.measured)
+        self.helper_count = answer.helpers
+        self.seconds = answer.seconds
+        self.bytes = answer.argument_bytes + answer.result_bytes
+        if answer.taken_back:
+            self.call_ahead(range(answer.taken_back["start"], answer.taken_back["end"]))
+        return answer
 
-    def is_full(self) -> bool:
-        # The task itself counts as one more helper.
-        max_pieces = MAX_PIECES * (self.helper_count + 1)
-        if len(self.pending) > max_pieces:
-            return True
-        return sum(pending.bytes for pending in self.pending) > MAX_BYTES
+    def call_ahead(self, numbers: range) -> None:
+        """Makes the calls that the task has taken back, unless it is their turn anyway."""
+        items = [self.submitted[number] for number in numbers]
+        first_piece, _ = items[0]
+        is_due = not self.pending or first_piece is self.pending[0]
+        if is_due or numbers[0] == self.passed_on:
+            return
 
-    def offer(self, pending: Pending) -> None:
-        self.has_shared = True
-        self.waiting_pieces += 1
-        self.send(Site.HELPERS, pending.number, Piece(pending.unsaved()))
+        outcomes, evidence_of_state = self.compute(items)
+        self.restart_for(evidence_of_state)
+        for (_, item), outcome in zip(items, outcomes):
+            self.made_ahead[id(item)] = outcome
 
-    def find_pending(self, number: int) -> Pending | None:
-        for pending in self.pending:
-            if pending.number == number:
-                return pending
-        return None
-
-    def advance(self) -> None:
-        if self.pending[0].outcomes is None:
-            self.take(min_waiting=0)
+    def take_notice(self, message: Message) -> None:
+        if message.topic is Topic.REMARKS:
+            self.restart_for(merge_remarks(message))
         else:
-            self.pass_on()
-
-    def take(self, min_waiting: int) -> bool:
-        """Receives a helper's reply. If there is none and at least `min_waiting` pieces are
-        waiting, takes one back to run in this task.
-
-        Returns whether it did either.
-        """
-        answer = self.ask(Site.HELPERS, number=0, min_waiting=min_waiting)
-        self.helper_count = answer.interpreters
-        self.waiting_pieces = answer.waiting
-        pending = self.find_pending(answer.piece)
-        if answer.kind is Answer.NOTHING or not pending:
-            return False
-
-        if answer.kind is Answer.TAKE_BACK:
-            pending.outcomes = deque()
-            if pending is not self.pending[0]:
-                reply = self.compute(Piece(pending.unsaved()), pending)
-                self.receive(pending, reply)
-        elif answer.kind is Answer.OUTCOMES:
-            self.receive(pending, reply_of(answer.payload))
-        else:
-            note("repeats calls in their task, because a helper exited")
-            self.receive(pending, Reply.empty())
-
-        while self.pending and self.pending[0].outcomes is not None:
-            self.pass_on()
-        return True
-
-    def receive(self, pending: Pending, reply: Reply) -> None:
-        profile.merge(reply.times)
-        figures.merge(reply.incidents)
-        pending.outcomes = deque(reply.outcomes)
-        if not reply.outcomes:
-            self.refusals += 1
-        self.restart_for(reply.evidence_of_state)
-
-        calls = len(reply.outcomes)
-        if calls:
-            seconds = reply.seconds / calls
-            self.seconds += REPLY_WEIGHT * (seconds - self.seconds)
-
-            result_bytes = bytes_of_results(reply.outcomes) / calls
-            record_bytes = pending.bytes / len(pending.items)
-            self.bytes += REPLY_WEIGHT * (result_bytes + record_bytes - self.bytes)
+            note(f"repeats calls in their task, because {str(message.first, 'utf-8')}")
 
     def computed(self, pending: Pending, item: Item) -> Records:
-        if pending.outcomes:
-            outcome = pending.outcomes.popleft()
-            return self.results(outcome)
+        part = self.next_part()
+        del self.submitted[self.passed_on]
+        self.passed_on += 1
+
+        if part.topic is not Topic.OWN:
+            return self.results(outcome_of(part.first))
+        if id(item) in self.made_ahead:
+            return self.results(self.made_ahead.pop(id(item)))
         return self.call_in_order(item, is_last=item is pending.items[-1])
 
     def call_in_order(self, item: Item, is_last: bool) -> Iterator[Record]:

@@ -10,6 +10,7 @@ import json
 from typing import TYPE_CHECKING, Any, Sequence
 
 from gristmill._calls import tables
+from gristmill._calls.outcomes import Files
 from gristmill._calls.tables import MISSING, Table
 from gristmill._checkpoint import observing
 from gristmill._checkpoint.observing import BLOCK
@@ -20,7 +21,6 @@ from gristmill._task.streams import Streams
 if TYPE_CHECKING:
     from gristmill._checkpoint.file_states import Entry
 
-Files = tables.Files
 # Maximum entries whose check is remembered.
 MAX_CHECKED = 100_000
 

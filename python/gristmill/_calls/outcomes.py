@@ -1,30 +1,34 @@
-"""Messages for calls in other interpreters: pieces of records, and replies with outcomes. The
-checkpoint stores outcomes too.
+"""The input and the outcome of a call in another interpreter. The checkpoint stores outcomes too.
 
-Each record in a piece is pickled separately, because each attempt needs a fresh copy and each saved
-call needs a key. The records of quick calls are pickled in `runs`.
+Each record is pickled separately, because each attempt needs a fresh copy and each saved call needs
+a key. The records of quick calls are pickled in `runs`.
 """
 
 from __future__ import annotations
 
 import marshal
 from itertools import chain
-from typing import Callable, Iterator, NamedTuple, Sequence
+from typing import Any, Callable, Iterator, NamedTuple, Sequence, Tuple
 
+from gristmill._calls.messages import Message
 from gristmill._script.context import Tally
 from gristmill._script.failures import Failure
-from gristmill._task.figures import Incident
+from gristmill._task import figures, profile
+from gristmill._task.frames import Topic
 from gristmill._task.writer import Record
 
-# Bytes of results at which a reply is full. An actor then starts another reply, whereas a helper
-# stops and leaves the remaining records to the task.
+# Bytes of results at which a frame of reports is full. An actor then starts another, whereas a
+# helper stops and leaves the remaining records to the task.
 REPLY_BYTES = 2 << 20
 # Maximum bytes of one call's results that a helper returns or a checkpoint saves.
 MAX_RESULT_BYTES = 32 << 20
+CHANGES_SHARED_OBJECT = "changes an object that several of its records share"
+# The files on which a call depends: see `opened.py`.
+Files = Tuple[Tuple[str, str, str], ...]
 
 
 class Item(NamedTuple):
-    """A packed record, as the input of one call."""
+    """A packed record, batch or run."""
 
     data: bytes
     file: str | None
@@ -35,8 +39,21 @@ class Item(NamedTuple):
     shared: Sequence[int] = ()
     # The task and the record's index, which seed the call's random numbers.
     position: str = ""
+    # The rows into which the dispatcher may divide it.
+    rows: int = 1
     # Whether `data` is the list of a run's records.
     is_run: bool = False
+    # Whether it is a part of a batch that is saved.
+    is_saved_part: bool = False
+
+    def packed(self) -> bytes:
+        # marshal accepts only plain tuples.
+        fields: tuple[Any, ...] = tuple(self)
+        return marshal.dumps(fields)
+
+
+def item_of(data: bytes | memoryview) -> Item:
+    return Item._make(marshal.loads(data))
 
 
 class Outcome(NamedTuple):
@@ -49,72 +66,37 @@ class Outcome(NamedTuple):
     tally: Tally
     # The error of a failed call. Only a `Failure` is sent to another interpreter.
     failure: Failure | BaseException | None = None
-    is_last: bool = True
     # An iterator over any results that were not packed. It is never sent to another interpreter.
     rest: Iterator[Record] | None = None
-    # The number of calls, which is more than one for a run.
-    calls: int = 1
-
-
-def bytes_of_results(outcomes: list[Outcome]) -> int:
-    size = 0
-    for outcome in outcomes:
-        size += sum(map(len, outcome.results))
-    return size
-
-
-class Reply(NamedTuple):
-    """The next outcomes of a piece."""
-
-    outcomes: list[Outcome]
-    # The total seconds of these calls, and the timings for the profile.
-    seconds: float
-    times: list[tuple[str, str, float]]
-    # If set, the reason why the results might differ from calling the function on each record in
-    # order.
-    evidence_of_state: str | None = None
-    # The failures and retries since the last reply.
-    incidents: Sequence[Incident] = ()
-
-    @classmethod
-    def empty(cls) -> Reply:
-        return cls(outcomes=[], seconds=0.0, times=[])
+    # For a part of a batch that is saved: the `Table.context` and the files of its call.
+    context: str = ""
+    files: Files = ()
 
     def packed(self) -> bytes:
-        # marshal accepts only plain tuples.
-        outcomes = list(map(tuple, self.outcomes))
-        other_fields = self.seconds, self.times, self.evidence_of_state, list(self.incidents)
-        return marshal.dumps((outcomes, *other_fields))
+        fields: tuple[Any, ...] = tuple(self)
+        return marshal.dumps(fields)
 
 
-def reply_of(data: bytes | memoryview) -> Reply:
-    plain_outcomes, *other_fields = marshal.loads(data)
-    outcomes = list(map(Outcome._make, plain_outcomes))
-    return Reply(outcomes, *other_fields)
+def outcome_of(data: bytes | memoryview) -> Outcome:
+    return Outcome._make(marshal.loads(data))
 
 
-class Piece(NamedTuple):
-    """Consecutive records of a task."""
+def take_remarks(evidence_of_state: str | None = None) -> Message:
+    """The timings, failures and retries of this interpreter since the last remarks.
 
-    items: list[Item]
-    # For actors: the id of a concurrency lane. All pieces of one lane together have at most `limit`
-    # calls in flight. On one machine it is empty. On a cluster it has the task's number and its
-    # units, or with a rate: a number for the task's attempt, its units, and all units.
-    lane: tuple[int, ...] = ()
-    limit: int = 0
-    # For `max_failures`: the records whose saved calls the job has reused since its last piece.
-    reused: int = 0
-
-    def packed(self) -> bytes:
-        # marshal accepts only plain tuples.
-        items = list(map(tuple, self.items))
-        return marshal.dumps((items, self.lane, self.limit, self.reused))
+    `evidence_of_state` says why its results might differ from those of calls in order.
+    """
+    remarks = profile.take(), figures.take(), evidence_of_state
+    return Message(Topic.REMARKS, first=marshal.dumps(remarks))
 
 
-def piece_of(data: bytes | memoryview) -> Piece:
-    plain_items, *other_fields = marshal.loads(data)
-    items = list(map(Item._make, plain_items))
-    return Piece(items, *other_fields)
+def merge_remarks(message: Message) -> str | None:
+    """Adds the remarks of another interpreter to this task. Returns their evidence of state."""
+    remarks: tuple[Any, Any, str | None] = marshal.loads(message.first)
+    times, incidents, evidence_of_state = remarks
+    profile.merge(times)
+    figures.merge(incidents)
+    return evidence_of_state
 
 
 def gather(

@@ -7,14 +7,12 @@ functions with at most one result per record, whose calls need no key, seed or l
 from __future__ import annotations
 
 from operator import length_hint
-from typing import Iterator, NamedTuple
+from typing import NamedTuple
 
 from gristmill._calls.attempts import Attempts
 from gristmill._calls.copies import Packed, is_flat, packed
 from gristmill._task.position import Place
 from gristmill._task.writer import Record
-
-MAX_RECORDS = 128
 
 
 class Run:
@@ -32,12 +30,12 @@ class Called(NamedTuple):
 
     # Each result, with the index of its record. A result with mutable parts is `Packed`.
     results: list[tuple[int, Record]]
-    # The index of the last record that was called. If a call has failed, it was that one.
-    last: int
+    # The calls that have succeeded, and the error of the next one.
+    rows: int
+    error: BaseException | None = None
 
 
-def call_run(attempts: Attempts, records: list[Record]) -> Iterator[Called]:
-    """Yields one `Called`. If a call fails, it then raises the error."""
+def call_run(attempts: Attempts, records: list[Record]) -> Called:
     remaining = iter(records)
     last = len(records) - 1
     results = []
@@ -49,7 +47,6 @@ def call_run(attempts: Attempts, records: list[Record]) -> Iterator[Called]:
             elif type(result) is dict:
                 result = result.copy()
             results.append((last - length_hint(remaining), result))
-    except BaseException:
-        yield Called(results, last - length_hint(remaining))
-        raise
-    yield Called(results, last)
+    except BaseException as error:
+        return Called(results, last - length_hint(remaining), error)
+    return Called(results, len(records))

@@ -13,11 +13,11 @@ import itertools
 import json
 import marshal
 import struct
-from typing import Any, NamedTuple, Sequence, Tuple
+from typing import Any, NamedTuple, Sequence
 
 from gristmill._calls.arguments import of_record
 from gristmill._calls.copies import unpacked
-from gristmill._calls.outcomes import Outcome
+from gristmill._calls.outcomes import Files, Outcome
 from gristmill._calls.row_results import FAILED
 from gristmill._script.context import Tally
 from gristmill._script.values import PLAIN
@@ -38,8 +38,6 @@ MADE = "gristmill calls made"
 REUSED = "gristmill calls reused"
 # Numbers the calls of a task in the order of their records.
 NUMBERS = itertools.count()
-# The files on which a call depends: see `opened.py`.
-Files = Tuple[Tuple[str, str, str], ...]
 
 
 class Table(NamedTuple):
@@ -189,7 +187,7 @@ def save(
 ) -> None:
     """Saves an outcome, unless its call has failed for all of its records.
 
-    `ticket` identifies an actor's piece. For `context`, see `Table`.
+    `ticket` is the id of an actor's call. For `context`, see `Table`.
     """
     if not packed_key or outcome.failure is not None:
         return

@@ -1,51 +1,54 @@
-"""A window holds a task's records while other interpreters call a function on them.
+"""A window holds a task's records while the dispatcher has a function called on them.
 
-The task offers the records in pieces, and forwards the results in input order. Batching, combining
-and output stay in the task, so timing affects only which interpreter makes a call. `helpers` and
-`actors` decide when to offer a piece and how to handle failures.
+The task submits the records in pieces, and gets their outcomes in input order. Batching, combining
+and output stay in the task, so timing affects only which interpreter makes a call.
 """
 
 from __future__ import annotations
 
 import functools
-import itertools
-import struct
 from collections import deque
-from typing import Callable, Iterator, NamedTuple
+from typing import Callable, Iterator, Sequence
 
 from gristmill._calls.copies import Aliases, packed, unpacked
-from gristmill._calls.outcomes import Item, Outcome, Piece
+from gristmill._calls.lane import Answer, Lane
+from gristmill._calls.messages import Message, pack_item
+from gristmill._calls.outcomes import REPLY_BYTES, Item, Outcome
 from gristmill._calls.runs import Run
 from gristmill._calls.saved import SavedCalls
 from gristmill._calls.verdicts import Verdict
 from gristmill._script.context import Skip
 from gristmill._script.failures import Forwarded
 from gristmill._task.figures import Count, NoCount
-from gristmill._task.frames import ADDRESS, ANSWER, Answer, Site, Up
+from gristmill._task.frames import Topic
 from gristmill._task.position import Place, Progress
 from gristmill._task.task import Task
 from gristmill._task.writer import Record, Records, Writer
 
-# Target duration in seconds, and target size in bytes, of a piece.
-PIECE_SECONDS = 0.02
+# A piece is submitted once it has this many bytes, even if the dispatcher has asked for more.
 PIECE_BYTES = 256 << 10
-CHANGES_SHARED_OBJECT = "changes an object that several of its records share"
+# Maximum bytes of the records and the saved results in a window, but for its first piece. Each item
+# counts as so many bytes more.
+MAX_BYTES = 64 << 20
+ITEM_BYTES = 300
+# The messages that are no outcome, and the outcomes after which no other may follow.
+NOTICES = frozenset([Topic.REMARKS, Topic.LOST, Topic.LACKS_THREADS, Topic.BROKEN])
+FAILURES = frozenset([Topic.FAILED, Topic.CRASHED, Topic.STOPPED])
 
 
 class Pending:
     """A piece whose results have not been written yet."""
 
-    def __init__(self, number: int) -> None:
-        self.number = number
+    def __init__(self) -> None:
         self.bytes = 0
         self.items: list[Item] = []
         # The number of records, and the items that have several, by `id`.
         self.record_count = 0
         self.runs: dict[int, Run] = {}
 
-        # The offset of each record in the task's input, and the task's progress at the first
-        # record.
-        self.offsets: list[int] = []
+        # The offset of each record in the task's input, by `id` of its item, and the task's
+        # progress at the first record.
+        self.offsets: dict[int, int] = {}
         self.progress: Progress = 0
 
         # With a cursor: the table row of each record, by `id` of its item.
@@ -54,25 +57,17 @@ class Pending:
         # index of the record that follows it.
         self.events: list[tuple[int, Callable[[], None]]] = []
 
-        # The outcomes found in the checkpoint, by record index. `outcomes` holds those received
-        # for the other records.
+        # The outcomes found in the checkpoint, by record index.
         self.saved: dict[int, Outcome] = {}
-        self.outcomes: deque[Outcome] | None = None
+
+    @property
+    def unsaved_count(self) -> int:
+        return len(self.items) - len(self.saved)
 
     def unsaved(self) -> list[Item]:
         if not self.saved:
             return self.items
         return [item for index, item in enumerate(self.items) if index not in self.saved]
-
-
-class Answered(NamedTuple):
-    kind: Answer
-    # The number of helpers or actors, the number of waiting pieces, and the number of the piece
-    # that the answer is about.
-    interpreters: int
-    waiting: int
-    piece: int
-    payload: memoryview
 
 
 def with_packed_results(outcome: Outcome) -> Outcome:
@@ -89,20 +84,25 @@ class Window(Writer):
     verdict: Verdict | None = None
 
     def __init__(
-        self, task: Task, out: Writer, function: int, saved_calls: SavedCalls | None, is_fresh: bool
+        self, task: Task, out: Writer, lane: Lane, saved_calls: SavedCalls | None, is_fresh: bool
     ) -> None:
-        """`function` is the number that identifies this window in frames.
-
-        `is_fresh` means that no two records share an object.
-        """
+        """`is_fresh` means that no two records share an object."""
         self.task = task
         self.out = out
-        self.function = function
+        self.lane = lane
         self.saved_calls = saved_calls
         self.aliases = None if is_fresh else Aliases()
-        self.piece_numbers = itertools.count()
-        self.current = Pending(next(self.piece_numbers))
+        self.current = Pending()
         self.pending: deque[Pending] = deque()
+        self.pending_bytes = 0
+
+        # The dispatcher's last answer. The outcomes that have not been passed on, their bytes, and
+        # the number of items that they finish.
+        self.answer = Answer()
+        self.parts: deque[Message] = deque()
+        self.part_bytes = 0
+        self.finished = 0
+
         # In a Dataset, `StageCount` makes it count the records that it receives.
         self.received: Count = NoCount()
         task.windows.append(self)
@@ -110,12 +110,16 @@ class Window(Writer):
         if self.cursor:
             self.cursor.windows.insert(0, self)
 
-    def advance(self) -> None:
-        """Waits briefly for the oldest piece, and writes its results if they have arrived."""
+    def rows_in(self, record: Record) -> int:
+        """See `Item.rows`."""
+        return 1
+
+    def ask(self, items: Sequence[bytes], needed: int) -> Answer:
+        """See `Lane.ask`."""
         raise NotImplementedError
 
-    def offer(self, pending: Pending) -> None:
-        """Sends the records whose outcomes are not in the checkpoint."""
+    def take_notice(self, message: Message) -> None:
+        """Handles one of the `NOTICES`."""
         raise NotImplementedError
 
     def computed(self, pending: Pending, item: Item) -> Records:
@@ -124,7 +128,7 @@ class Window(Writer):
         """
         raise NotImplementedError
 
-    def help(self, piece: bytes) -> None:
+    def help(self, attempts: bytes) -> None:
         raise NotImplementedError
 
     # Sending records.
@@ -143,20 +147,23 @@ class Window(Writer):
         current.bytes += len(data)
         current.record_count += 1
         if not (saved and self.saved_calls):
-            return self.add_item(Item(data, file, key, shared, position), saved)
+            item = Item(data, file, key, shared, position, self.rows_in(record))
+            return self.add_item(item, saved)
 
         for part, outcome in self.saved_calls.parts_of(record, saved, position):
             if not outcome:
                 data = packed(part, is_batch=True)
                 key = self.saved_calls.key(part, position)
-            self.add_item(Item(data, file, key, (), position), outcome)
+            self.add_item(Item(data, file, key, (), position, self.rows_in(part)), outcome)
 
     def add_item(self, item: Item, saved: Outcome | None) -> None:
         current = self.current
         if saved:
             current.saved[len(current.items)] = saved
+            current.bytes += sum(map(len, saved.results))
+        current.bytes += ITEM_BYTES
         current.items.append(item)
-        current.offsets.append(self.task.position.offset())
+        current.offsets[id(item)] = self.task.position.offset()
         if self.cursor:
             current.places[id(item)] = self.cursor.place()
 
@@ -176,9 +183,9 @@ class Window(Writer):
         if not current.items:
             current.progress = self.task.position.progress()
 
-        item = Item(data, run.file, key=b"", is_run=True)
+        item = Item(data, run.file, key=b"", rows=len(run.offsets), is_run=True)
         current.items.append(item)
-        current.offsets.append(run.offsets[0])
+        current.offsets[id(item)] = run.offsets[0]
         if run.places[0]:
             current.places[id(item)] = run.places[0]
         current.runs[id(item)] = run
@@ -208,26 +215,70 @@ class Window(Writer):
         add_back = functools.partial(scope.add, tally)
         return [(index, add_back)]
 
+    def is_piece_complete(self) -> bool:
+        current = self.current
+        return current.record_count >= self.answer.step or current.bytes >= PIECE_BYTES
+
     def end_piece(self) -> None:
         pending = self.current
-        self.current = Pending(next(self.piece_numbers))
-        if len(pending.saved) < len(pending.items):
-            self.offer(pending)
-        else:
-            pending.outcomes = deque()
+        self.current = Pending()
         self.pending.append(pending)
+        self.pending_bytes += pending.bytes
 
-    def send(self, site: Site, number: int, piece: Piece) -> None:
-        address = ADDRESS.pack(site, self.function, number)
-        self.task.streams.write(Up.OFFER, address, piece.packed())
+        items = [pack_item(item.rows, bool(item.key), item.packed()) for item in pending.unsaved()]
+        if items:
+            self.exchange(items, needed=0)
 
-    def ask(self, site: Site, number: int, min_waiting: int) -> Answered:
-        address = ADDRESS.pack(site, self.function, number)
-        answer = self.task.streams.ask(Up.ASK, address, struct.pack("<I", min_waiting))
+    def send_piece(self) -> None:
+        """Ends the current piece, and writes the results that are ready.
 
-        kind, interpreters, waiting, piece = ANSWER.unpack_from(answer)
-        payload = memoryview(answer)[ANSWER.size :]
-        return Answered(Answer(kind), interpreters, waiting, piece, payload)
+        Waits for more results while the window is full.
+        """
+        self.end_piece()
+        while self.pending and (self.is_ready() or self.is_full()):
+            self.advance()
+
+    def is_full(self) -> bool:
+        return self.answer.is_full or (len(self.pending) > 1 and self.pending_bytes > MAX_BYTES)
+
+    # Receiving outcomes.
+
+    def exchange(self, items: Sequence[bytes], needed: int) -> None:
+        try:
+            answer = self.ask(items, needed)
+            for message in answer.messages:
+                if message.topic in NOTICES:
+                    self.take_notice(message)
+                else:
+                    self.parts.append(message)
+                    self.part_bytes += len(message.first)
+        except BaseException:
+            self.abandon()
+            raise
+
+        self.finished += answer.finished
+        self.answer = answer._replace(attempts=(), messages=())
+
+    def is_ready(self) -> bool:
+        """Whether the oldest piece has all its outcomes, or they should be written as they come."""
+        if self.finished >= self.pending[0].unsaved_count or self.part_bytes > REPLY_BYTES:
+            return True
+        return bool(self.parts) and self.parts[-1].topic in FAILURES
+
+    def advance(self) -> None:
+        """Writes the results of the oldest piece, or waits briefly for them."""
+        if self.is_ready():
+            self.pass_on()
+        else:
+            self.exchange((), needed=self.pending[0].unsaved_count - self.finished)
+
+    def next_part(self) -> Message:
+        while not self.parts:
+            self.exchange((), needed=1)
+
+        part = self.parts.popleft()
+        self.part_bytes -= len(part.first)
+        return part
 
     # Writing results.
 
@@ -300,6 +351,7 @@ class Window(Writer):
     def pass_on(self) -> None:
         """Writes the results of the oldest piece."""
         pending = self.pending.popleft()
+        self.pending_bytes -= pending.bytes
         position = self.task.position
         scope = self.task.scope
 
@@ -312,7 +364,7 @@ class Window(Writer):
             for index in range(start, end):
                 item = pending.items[index]
                 scope.file = item.file
-                position.piece_position = (pending.offsets[index], pending.progress)
+                position.piece_position = (pending.offsets[id(item)], pending.progress)
                 position.current = None
                 if self.cursor:
                     self.cursor.piece_position = pending.places[id(item)]
@@ -333,6 +385,7 @@ class Window(Writer):
             self.abandon()
             raise
 
+        self.finished -= pending.unsaved_count
         scope.file = file_before
         position.piece_position = piece_position_before
         position.current = current_before
@@ -348,4 +401,13 @@ class Window(Writer):
         first error.
         """
         self.pending.clear()
-        self.current = Pending(next(self.piece_numbers))
+        self.pending_bytes = 0
+        self.current = Pending()
+        self.close_lane()
+
+    def close_lane(self) -> None:
+        self.lane.close()
+        self.answer = Answer()
+        self.parts.clear()
+        self.part_bytes = 0
+        self.finished = 0

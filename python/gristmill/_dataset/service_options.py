@@ -7,8 +7,7 @@ from __future__ import annotations
 import re
 from typing import Any, Mapping
 
-from gristmill._calls.function import Function, RetryOn
-from gristmill._calls.rates import Rate
+from gristmill._calls.function import Function, Rate, RetryOn
 from gristmill._calls.responses import HTTP_STATUSES, PAUSE
 from gristmill._client import argument_types
 from gristmill._plan.captures import is_async
@@ -103,12 +102,6 @@ def max_failures_of(options: Mapping[str, Any]) -> float | None:
 
 def with_service_options(function: Function, options: Mapping[str, Any]) -> Function:
     rate = rate_of("rate", options.get("rate"))
-    if rate and rate[0] < (options.get("interpreters") or 1):
-        raise ValueError(
-            f"rate={options['rate']!r} must allow each interpreter one call in its period; "
-            "write it for a longer period"
-        )
-
     cost = options.get("cost")
     cost_rate = rate_of("cost_rate", options.get("cost_rate"))
     if (cost is None) != (cost_rate is None):

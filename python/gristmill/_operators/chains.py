@@ -12,6 +12,7 @@ from gristmill._calls.actors import ActorConfig, Actors, index_of
 from gristmill._calls.attempts import BY_FUNCTION, Attempts, skip_of, skipped_in
 from gristmill._calls.function import Function
 from gristmill._calls.helpers import Helpers, Stage
+from gristmill._calls.lane import Lane
 from gristmill._calls.row_actors import RowActors
 from gristmill._calls.saved import Policy, SavedCalls, table_for
 from gristmill._calls.tables import Table
@@ -294,6 +295,7 @@ def window_for(
             call.callers = [actors]
             return actors
 
+        call.attempts.new_lane = functools.partial(Lane, task.streams, "task", number)
         if call.function.arguments:
             instances = actor_config.own_instances
             call.attempts.get_call = functools.partial(instances.of, number, call.function)

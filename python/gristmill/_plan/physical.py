@@ -94,11 +94,27 @@ class Join(TypedDict):
     has_open_left: bool
 
 
+class CallSettings(TypedDict):
+    """`Settings` in dispatch/src/settings.rs."""
+
+    is_batched: bool
+    is_concurrent: bool
+    concurrency: int | None
+    retries: int
+    skips: bool
+    timeout: float | None
+    rate: tuple[float, float] | None
+    cost_rate: tuple[float, float] | None
+    max_pause: float | None
+    max_failures: float | None
+
+
 class Limits(TypedDict):
-    """`Limits`: the settings of one function's actors."""
+    """`Limits`: the settings of one function's calls and actors."""
 
     interpreters: int | None
-    is_concurrent: bool
+    calls: CallSettings
+    has_threads: bool
     # With `keep=True`: the name of the class, and a digest of its code and arguments.
     kept: dict[str, str] | None
     spreads_in: list[str]

@@ -510,7 +510,8 @@ class Planner:
                         names.append(name)
             yield {
                 "interpreters": function.interpreters,
-                "is_concurrent": function.is_concurrent,
+                "calls": call_settings(function),
+                "has_threads": function.is_concurrent and not function.is_async,
                 "kept": kept,
                 "spreads_in": names,
                 "closes": function.closes,
@@ -567,3 +568,22 @@ class Planner:
             actors=list(self.actors()),
             imports=self.imports(),
         )
+
+
+def call_settings(function: Function) -> physical.CallSettings:
+    def as_float(number: float | None) -> float | None:
+        # JSON takes no numbers of NumPy.
+        return None if number is None else float(number)
+
+    return {
+        "is_batched": function.is_divisible,
+        "is_concurrent": function.is_concurrent,
+        "concurrency": function.concurrency and int(function.concurrency),
+        "retries": int(function.retries),
+        "skips": function.skips,
+        "timeout": as_float(function.timeout),
+        "rate": function.rate,
+        "cost_rate": function.cost_rate,
+        "max_pause": as_float(function.max_pause),
+        "max_failures": as_float(function.max_failures),
+    }

@@ -37,8 +37,6 @@ LIST_ITERATOR: type = type(iter([]))
 # threads may fail at once.
 incidents: dict[tuple[str, str], tuple[int, str]] = {}
 LOCK = threading.Lock()
-# The retries of all functions so far. Each counts as progress of the interpreter.
-retry_count = 0
 
 
 def name_of(function: UserFunction) -> str | None:
@@ -63,10 +61,8 @@ def add(name: str, kind: str, count: int, example: str) -> None:
         incidents[name, kind] = earlier_count + count, first_example
 
 
-def count_retry(function: UserFunction) -> None:
-    global retry_count
-    retry_count += 1
-    add(name_of(function) or "", RETRIED, count=1, example="")
+def count_retries(function: UserFunction, count: int) -> None:
+    add(name_of(function) or "", RETRIED, count, example="")
 
 
 def count_failure(function: UserFunction, error: BaseException, status: int | None) -> None:

@@ -11,10 +11,10 @@ from typing import Sequence
 
 # A frame's header: the length of the payload, and the kind.
 HEAD = struct.Struct("<IB")
-# A piece's address: the site, the function's number and the piece's number.
-ADDRESS = struct.Struct("<BII")
-# The first four fields of `Answered` in _calls/window.py.
-ANSWER = struct.Struct("<BIII")
+# The number of a lane or a window, or a length.
+NUMBER = struct.Struct("<I")
+# Stands for the number of a lane in the reports of an actor or a helper.
+NO_LANE = NUMBER.pack(0)
 TICKET = struct.Struct("<Q")
 # The last version of marshal's format that has no references between objects.
 MARSHAL_VERSION = 2
@@ -45,7 +45,7 @@ class Down(Numbered):
     LARGE_GROUP = auto()
     MORE_VALUES = auto()
     GROUP_END = auto()
-    PIECE = auto()
+    CALLS = auto()
     ANSWER = auto()
     END = auto()
     PREPARE = auto()
@@ -74,11 +74,10 @@ class Up(Numbered):
     HEARTBEAT = auto()
     PROCESSED = auto()
     ROOM = auto()
-    OFFER = auto()
     ASK = auto()
     RESUME = auto()
     SAVE = auto()
-    OUTCOMES = auto()
+    REPORTS = auto()
     DONE = auto()
     FAILED = auto()
     TABLES = auto()
@@ -89,15 +88,22 @@ class Up(Numbered):
     OPERATE = auto()
 
 
-class Site(Numbered):
-    HELPERS = auto()
-    ACTORS = auto()
-    LONE_ACTOR = auto()
-
-
-class Answer(Numbered):
-    NOTHING = auto()
-    TAKE_BACK = auto()
-    OUTCOMES = auto()
-    CRASH = auto()
-    FAILURE = auto()
+class Topic(Numbered):
+    STARTED = auto()
+    RETURNED = auto()
+    STUCK = auto()
+    PRICED = auto()
+    MORE = auto()
+    DONE = auto()
+    RETRY = auto()
+    HALVES = auto()
+    SKIPPED = auto()
+    FAILED = auto()
+    ENDED = auto()
+    REMARKS = auto()
+    CRASHED = auto()
+    STOPPED = auto()
+    OWN = auto()
+    LOST = auto()
+    LACKS_THREADS = auto()
+    BROKEN = auto()

@@ -37,8 +37,8 @@ class Deferring(Protocol):
     def needs_whole_rows(self) -> bool:
         """Whether it cannot find its saved calls by narrow rows."""
 
-    def help(self, piece: bytes) -> None:
-        """Runs a piece of another task, as a helper."""
+    def help(self, attempts: bytes) -> None:
+        """Makes calls of another task, as a helper."""
 
 
 class Cursor:

@@ -41,7 +41,8 @@ WORK = {
     "_task.streams": WRITING,
 }
 PASSING_MODULES = tuple(
-    f"_calls.{name}" for name in ("actors", "copies", "journal", "outcomes", "window")
+    f"_calls.{name}"
+    for name in ("actors", "callee", "copies", "lane", "messages", "outcomes", "window")
 )
 # Time in these modules is attributed to their caller.
 CODECS = (
@@ -214,7 +215,7 @@ def found_in(frame: FrameType | None) -> tuple[str, str] | None:
 
     function_name = frame.f_code.co_name
     if is_passing_records(frame):
-        is_waiting = function_name in ("ask", "receive")
+        is_waiting = function_name in ("ask", "attempts_for", "receive")
         return None if is_waiting else (PASSING, "")
 
     module_work = WORK.get(module_of(frame), OTHER)

@@ -29,7 +29,12 @@ MAX_ITEMS = 100
 MAX_GROUP_LEVELS = 8
 # The modules that call user functions. They keep the current record in a local variable named
 # `record`.
-CALLERS = ("gristmill._operators.", "gristmill._calls.attempts", "gristmill._calls.concurrent")
+CALLERS = (
+    "gristmill._operators.",
+    "gristmill._calls.attempts",
+    "gristmill._calls.callee",
+    "gristmill._calls.concurrent",
+)
 
 
 def record_of(error: BaseException, current: object) -> Any:

@@ -13,7 +13,6 @@ from collections import deque
 from typing import Callable, Union
 
 from gristmill._script import user_warnings
-from gristmill._task import figures
 from gristmill._task.frames import HEAD, Down, Up
 
 Bytes = Union[bytes, bytearray, memoryview]
@@ -213,8 +212,7 @@ class Streams:
                 if not progress:
                     continue
 
-                own_counters, payload = progress()
-                counters = (own_counters, figures.retry_count)
+                counters, payload = progress()
                 if counters != last_counters:
                     last_counters = counters
                     self.write(Up.HEARTBEAT, payload)

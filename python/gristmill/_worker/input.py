@@ -24,7 +24,7 @@ from gristmill._script import context
 from gristmill._script.effects import effects_of
 from gristmill._script.failures import Failure, Restart, UserError
 from gristmill._task import figures, profile
-from gristmill._task.frames import HEAD, MARSHAL_VERSION, TICKET, Down, Up
+from gristmill._task.frames import HEAD, MARSHAL_VERSION, NUMBER, Down, Up
 from gristmill._task.output import Delivered, Lines, Output, Pairs, Rows
 from gristmill._task.received import Received, Span
 from gristmill._task.shuffle import Shuffle
@@ -214,9 +214,9 @@ class Input:
 
     def help(self, payload: bytes) -> None:
         self.has_helped = True
-        (window_index,) = TICKET.unpack_from(payload)
-        piece = payload[TICKET.size :]
-        self.task.windows[window_index].help(piece)
+        (window_index,) = NUMBER.unpack_from(payload)
+        attempts = payload[NUMBER.size :]
+        self.task.windows[window_index].help(attempts)
         self.is_stopped = True
 
     # Mapping.
@@ -583,7 +583,7 @@ HANDLERS: dict[Down, Callable[[Input, bytes], None]] = {
     # them.
     Down.MORE_VALUES: Input.ignore,
     Down.GROUP_END: Input.ignore,
-    Down.PIECE: Input.help,
+    Down.CALLS: Input.help,
     Down.END: Input.end_input,
 }
 

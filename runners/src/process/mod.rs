@@ -15,6 +15,7 @@
 //! what input and output mean.
 
 pub(crate) mod archive;
+pub(crate) mod bell;
 mod causes;
 pub(crate) mod child;
 mod clock;

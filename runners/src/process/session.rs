@@ -13,6 +13,7 @@ use rustix::io::Errno;
 use rustix::pipe::PipeFlags;
 use rustix::process::Signal;
 
+use super::bell::Bell;
 use super::link::Supervisor;
 use super::plan::{End, SupervisorReport};
 use super::stderr::StderrLog;
@@ -33,6 +34,17 @@ const MAX_READS: usize = 16;
 /// The exit codes by which shells report SIGXCPU and SIGXFSZ: 128 plus the signal's number.
 const SHELL_CODE_XCPU: i32 = 128 + Signal::XCPU.as_raw();
 const SHELL_CODE_XFSZ: i32 = 128 + Signal::XFSZ.as_raw();
+
+/// When to stop waiting for a process.
+#[derive(Clone, Copy)]
+pub(crate) struct Wait<'w> {
+    pub(crate) timeout: Duration,
+    pub(crate) bell: Option<&'w Bell>,
+}
+
+impl Wait<'_> {
+    pub(crate) const USUAL: Self = Self { timeout: POLL_INTERVAL, bell: None };
+}
 
 /// A running process. Dropping it kills the process and all its descendants.
 pub(crate) struct Process {
@@ -177,8 +189,11 @@ impl Process {
 
     /// Waits until a pipe is ready, then reads or writes as much as possible without blocking. Returns how many bytes
     /// of `input` were consumed.
-    fn step(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<usize, Failed> {
-        let mut fds = Vec::with_capacity(4);
+    fn step(&mut self, input: &[u8], out: &mut Vec<u8>, wait: Wait<'_>) -> Result<usize, Failed> {
+        let mut fds = Vec::with_capacity(5);
+        if let Some(bell) = wait.bell {
+            fds.push((Descriptor::Bell, bell.as_fd(), PollFlags::IN));
+        }
         if let Some(pipe) = &self.input
             && !input.is_empty()
         {
@@ -195,8 +210,9 @@ impl Process {
         }
 
         // If the process has closed its standard input, discard `input` at once instead of waiting for output.
-        let wait = if self.input.is_none() && !input.is_empty() { Duration::ZERO } else { POLL_INTERVAL };
-        let ready = poll(&fds, wait).map_err(|e| failed(&format!("waiting for it failed: {e}")))?;
+        let timeout = if self.input.is_none() && !input.is_empty() { Duration::ZERO } else { wait.timeout };
+        let ready =
+            poll(&fds, timeout.min(POLL_INTERVAL)).map_err(|e| failed(&format!("waiting for it failed: {e}")))?;
         let mut taken = 0;
 
         for descriptor in ready {
@@ -207,6 +223,7 @@ impl Process {
                 Descriptor::End => {
                     self.poll_end()?;
                 }
+                Descriptor::Bell => {}
             }
         }
 
@@ -466,8 +483,12 @@ impl Process {
 impl Process {
     /// See `Session::exchange`.
     pub(crate) fn exchange(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<usize, Failed> {
+        self.exchange_within(input, out, Wait::USUAL)
+    }
+
+    pub(crate) fn exchange_within(&mut self, input: &[u8], out: &mut Vec<u8>, wait: Wait<'_>) -> Result<usize, Failed> {
         self.resume_idle_timer();
-        let taken = self.step(input, out)?;
+        let taken = self.step(input, out, wait)?;
         self.returned_at = Some(Instant::now());
         Ok(taken)
     }
@@ -490,7 +511,7 @@ impl Process {
 
         let has_open_pipe = self.output.is_some() || self.error.is_some();
         if has_open_pipe || end.is_none() {
-            self.step(&[], out)?;
+            self.step(&[], out, Wait::USUAL)?;
             end = self.poll_end()?;
         }
 
@@ -523,6 +544,7 @@ enum Descriptor {
     Output,
     Error,
     End,
+    Bell,
 }
 
 /// Waits until one of the descriptors is ready, for `wait` at most.

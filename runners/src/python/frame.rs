@@ -10,6 +10,8 @@ pub(crate) const BATCH: usize = 256 << 10;
 pub(crate) const CACHED: usize = 16 << 10;
 /// Bytes before the payload.
 pub(crate) const HEAD: usize = 5;
+/// Stands for the number of a lane in the [`Up::Reports`] of an interpreter that works for another.
+pub(crate) const NO_LANE: [u8; 4] = [0; 4];
 /// Longest payload that is accepted from an interpreter, in bytes.
 const MAX_PAYLOAD: usize = 1 << 30;
 
@@ -73,8 +75,8 @@ pub(crate) enum Down {
     MoreValues,
     /// Ends the large group.
     GroupEnd,
-    /// A ticket (64 bits), then the records on which a helper or an actor calls its function.
-    Piece,
+    /// Attempts for an actor: see `calls/wire.rs`. For a helper, the number of a window (32 bits) precedes them.
+    Calls,
     /// The answer to `Ask`, `Tables`, `Take`, `Fetch`, `Read` or `Turn`.
     Answer,
     /// Ends the task or the actor.
@@ -138,18 +140,16 @@ numbered! {
         Processed,
         /// The number of records that a limited task still needs (64 bits).
         Room,
-        /// Offers a piece to helpers or actors: an [`Address`], and the piece.
-        Offer,
-        /// Asks for the outcomes of a piece. The payload is an [`Address`] and a threshold (32 bits). The task takes a
-        /// piece back to run it itself only if at least that many pieces are waiting for helpers. If the threshold is
-        /// 0, the program waits briefly for an outcome. The program then holds back all input until `Resume`.
+        /// Submits items to a lane, and asks for its results: see `Question` in `calls/wire.rs`. The program then holds
+        /// back all input until `Resume`.
         Ask,
         /// The interpreter is ready for more input.
         Resume,
-        /// The ticket of a piece, then calls to save: see `saved/loans.rs`.
+        /// The id of an actor's call (64 bits), then calls to save: see `saved/loans.rs`.
         Save,
-        /// The ticket of a piece, a byte that says whether this is the piece's last frame, then the outcomes.
-        Outcomes,
+        /// The number of a lane (32 bits), then messages about calls: see `calls/wire.rs`. Without any, it closes the
+        /// lane. Actors and helpers give [`NO_LANE`].
+        Reports,
         /// The task or the actor has ended. The payload holds its counters as JSON.
         Done,
         /// The job's code has failed. The payload describes the failure in JSON.
@@ -173,57 +173,51 @@ numbered! {
 }
 
 numbered! {
-    /// Where a piece is sent to run.
-    enum Site {
-        Helpers,
-        Actors,
-        /// An actor that runs only this piece, so that a crash can be blamed on it.
-        LoneActor,
-    }
-}
-
-/// The first byte of the answer to [`Up::Ask`]. Three numbers of 32 bits follow: how many helpers or actors there are,
-/// how many pieces are waiting, and which piece the answer is about.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[repr(u8)]
-pub(crate) enum Answer {
-    Nothing,
-    /// No helper has taken the piece, so the task computes it.
-    TakeBack,
-    /// The piece's next outcomes follow.
-    Outcomes,
-    /// The interpreter that ran the piece has died. The reason follows.
-    Crash,
-    /// The job fails. JSON follows, as in [`Up::Failed`].
-    Failure,
-}
-
-/// Identifies a piece of a task: a byte for the site, and two numbers of 32 bits.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Address {
-    pub(crate) site: Site,
-    /// For helpers, the number of a stage in the task. For actors, the number of their function in the plan.
-    pub(crate) function: u32,
-    pub(crate) piece: u32,
-}
-
-impl Address {
-    /// Splits a payload into its leading address and the rest.
-    pub(crate) fn split(payload: &[u8]) -> Option<(Self, &[u8])> {
-        let (site, rest) = payload.split_first()?;
-        let (function, rest) = rest.split_first_chunk()?;
-        let (piece, rest) = rest.split_first_chunk()?;
-        let function = u32::from_le_bytes(*function);
-        let piece = u32::from_le_bytes(*piece);
-        Some((Self { site: Site::of(*site)?, function, piece }, rest))
+    /// The kinds of messages about calls. Each has a call, a count of rows, a number and two payloads.
+    enum Topic {
+        /// The topics up to `Ended` are a [`Report`](gristmill_dispatch::Report), whose result is the first payload and
+        /// whose cost or seconds are the number. Four of them also bring an outcome to a task.
+        Started,
+        Returned,
+        Stuck,
+        Priced,
+        More,
+        Done,
+        Retry,
+        Halves,
+        /// The second payload has the reason.
+        Skipped,
+        Failed,
+        Ended,
+        /// Timings and the like, which the task of a call gets at once.
+        Remarks,
+        /// This and the next two are only an [`Outcome`](gristmill_dispatch::Outcome). Their payloads are JSON.
+        Crashed,
+        Stopped,
+        Own,
+        /// Says that calls are repeated, and why.
+        Lost,
+        /// Says that calls wait for a thread. Its count is that of the threads.
+        LacksThreads,
+        /// The function cannot be called, so the job fails. JSON follows, as in [`Up::Failed`].
+        Broken,
     }
 }
 
 /// Appends a frame.
 pub(crate) fn append(kind: Down, payload: &[&[u8]], out: &mut Vec<u8>) {
+    append_kind(kind as u8, payload, out);
+}
+
+/// Appends a frame as an interpreter would send it.
+pub(crate) fn append_up(kind: Up, payload: &[&[u8]], out: &mut Vec<u8>) {
+    append_kind(kind as u8, payload, out);
+}
+
+fn append_kind(kind: u8, payload: &[&[u8]], out: &mut Vec<u8>) {
     let len: usize = payload.iter().map(|part| part.len()).sum();
     out.extend_from_slice(&(len as u32).to_le_bytes());
-    out.push(kind as u8);
+    out.push(kind);
     for part in payload {
         out.extend_from_slice(part);
     }
@@ -269,7 +263,7 @@ mod tests {
     #[test]
     fn python_has_the_same_kinds_in_the_same_order() {
         let python = include_str!("../../../python/gristmill/_task/frames.py");
-        for name in ["Down", "Up", "Site", "Answer"] {
+        for name in ["Down", "Up", "Topic"] {
             let ours = names(include_str!("frame.rs"), &format!("enum {name} {{"), "}");
             assert!(ours.len() > 2, "{name}");
             assert_eq!(ours, names(python, &format!("class {name}(Numbered):"), ""));

@@ -9,7 +9,7 @@
 //! - `output` handles the frames that an interpreter sends, and `input` builds the frames that it receives.
 //! - `saved` stores the calls of a checkpoint.
 //! - `install` puts the job's files in place, and `interpreter` starts and keeps the processes.
-//! - `calls` lets other interpreters call a task's functions, and passes these calls to `saved`.
+//! - `calls` connects tasks, actors and helpers to the dispatcher, and passes their calls to `saved`.
 //! - `task` runs one attempt, and `runner` is the interface to the engine.
 
 mod calls;
@@ -180,6 +180,7 @@ pub fn fuzz(bytes: &[u8]) {
     use plan::Takes;
 
     saved::fuzz(bytes);
+    calls::fuzz(bytes);
 
     let mut reader = marshal::Reader(bytes);
     // Parsing may fail, but it must terminate and stay within bounds.
@@ -216,7 +217,7 @@ pub fn fuzz(bytes: &[u8]) {
     let _ = router().write_view(bytes, &mut Vec::new());
     let _ = router().write_batch(bytes, &mut Vec::new());
     let _ = router().operate(bytes, &mut Vec::new());
-    let _ = (frame::first(bytes), frame::Address::split(bytes));
+    let _ = frame::first(bytes);
     codec::cells::fuzz(bytes);
     codec::parser::fuzz(bytes);
     let _ = Unmapped::new(0, 3).exchange(bytes, &mut Vec::new());

@@ -15,12 +15,11 @@ use gristmill_engine::runner::packed::Meaning;
 use gristmill_engine::runner::{Attempt, AttemptError, Counters, EncodeBatch, Input, Runner, Session, Stage};
 use gristmill_engine::steps::{Join, Pass, Steps, Writes};
 
-use super::calls::Calls;
 use super::calls::actors::Actors;
 use super::calls::journal::{self, Entries};
+use super::calls::{Calls, Site};
 use super::codec::key;
 use super::codec::values::Values;
-use super::frame::Site;
 use super::input::description::Settings;
 use super::input::feeder::{Feeder, Joining};
 use super::input::join::{self, Joiner, Shuffling};
@@ -459,11 +458,11 @@ impl Runner for Functions {
         let guard = self.precautions.guard(attempt, route.may_need_actors && file.shares());
         let feeder = self.feeder(attempt, limited, Some(&guard));
         let entries = self.entries(attempt, &guard);
-        let calls = Calls::new(&file.offers, &self.actors, entries, feeder.router.frames.clone());
-        let mut task = Task::new(pool, &file.notes, interpreter, attempt.observer, feeder);
+        let calls = Calls::new(&self.actors, entries, feeder.router.frames.clone());
+        let mut task = Task::new(pool, &file.notes, interpreter, attempt.observer, feeder, calls);
         task.has_instances = self.builds_instances(attempt.stage);
         let chunks = self.delivery(attempt.stage).map(|delivery| delivery.begin(attempt));
-        Ok(Box::new(task.of_attempt(attempt, calls, guard, limited, chunks)))
+        Ok(Box::new(task.of_attempt(attempt, guard, limited, chunks)))
     }
 
     fn precaution(&self, attempt: &Attempt<'_>) -> Option<&'static str> {
@@ -524,7 +523,7 @@ impl Sharing for Functions {
         let result = if *site == Site::Actors as u8 {
             self.actors.compute(piece, context.stop)
         } else {
-            self.file.compute(piece, context)
+            self.file.compute(piece, &self.actors, context)
         };
         result.unwrap_or_default()
     }

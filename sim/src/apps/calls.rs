@@ -1,16 +1,20 @@
-//! Test app with slow calls, like a Python Dataset. It calls a function for each line, offers the calls to helpers,
-//! waits for their results, and saves the results in the job's checkpoint. Each call takes virtual time, and is
-//! observed for invariant 26. In a job with a `concurrency`, each map instead makes its own calls, at its share of a
-//! rate.
+//! Test app with slow calls, like a Python Dataset. It has the dispatcher call a function for each line, and saves the
+//! results in the job's checkpoint. Each call takes virtual time, and is observed for invariant 26. A map shares its
+//! calls with helpers. In a job with a `concurrency`, it instead makes them all, at its share of a rate and with a
+//! retry.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::convert::Infallible;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
+use gristmill_dispatch::{
+    CallId, Dispatcher, Failure, Helpers, Item, LaneId, Outcome, Rate, Report, Returned, Settings, Share,
+};
 use gristmill_engine::error::Error;
-use gristmill_engine::job::sharing::{Next, Offers, Sharing};
+use gristmill_engine::job::sharing::{Offers, Sharing};
 use gristmill_engine::job::{Context, Job, Journal};
 use gristmill_engine::registry::{Entry, Files};
 use gristmill_engine::runner::{Attempt, AttemptError, Counters, Failed, Input, Runner, Session, Stage};
@@ -42,6 +46,8 @@ pub(crate) const FLAKY: &str = "flaky";
 /// The rate of a job with a `concurrency`, as the time between two of its calls.
 pub(crate) const CALL_INTERVAL: Duration = Duration::from_millis(300);
 const LINES_PER_FILE: u32 = 12;
+/// The dispatcher's number for a map that makes its calls at a rate.
+const OWN_INTERPRETER: usize = 0;
 
 /// Builds the test. Each input line consists of the duration of its call (in units of `POLL_INTERVAL`), a word such as
 /// `slow` or `flaky`, and a unique name.
@@ -153,16 +159,7 @@ impl Runner for Calls {
     }
 
     fn begin<'r>(&'r self, attempt: &Attempt<'r>) -> Result<Box<dyn Session + 'r>, AttemptError> {
-        Ok(Box::new(Mapper {
-            offers: &self.0,
-            attempt: *attempt,
-            journal: attempt.observer.journal(),
-            input: String::new(),
-            tickets: VecDeque::new(),
-            offered: VecDeque::new(),
-            results: BTreeSet::new(),
-            pace: attempt.observer.share().map(Pace::new),
-        }))
+        Ok(Box::new(Mapper::new(&self.0, attempt)))
     }
 
     fn keep(&self, _: &Attempt<'_>, _: &mut Input<'_>) -> Option<String> {
@@ -174,43 +171,53 @@ impl Runner for Calls {
     }
 }
 
-/// The calls of a map that holds a share of its job's rate. Like `_calls/rates.py`, it waits before each call, even
-/// the first, because another map may have used the share a moment ago.
-struct Pace {
-    interval: Duration,
-    last_call: Duration,
-    waiting: VecDeque<Call>,
-}
-
-impl Pace {
-    fn new((held, total): (u32, u32)) -> Self {
-        Self { interval: CALL_INTERVAL * total / held, last_call: now(), waiting: VecDeque::new() }
-    }
-
-    /// The next call, if it may begin now.
-    fn take_due(&mut self) -> Option<Call> {
-        if now() < self.last_call + self.interval {
-            return None;
-        }
-        self.last_call = now();
-        self.waiting.pop_front()
-    }
-}
-
 struct Mapper<'m> {
-    offers: &'m Offers,
     attempt: Attempt<'m>,
     journal: Option<Arc<dyn Journal>>,
-    /// Input lines that have not been offered to helpers yet.
+    /// Input lines that have not been submitted yet.
     input: String,
-    tickets: VecDeque<u64>,
-    /// The calls that were offered to helpers, in the same order as `tickets`.
-    offered: VecDeque<Call>,
+    dispatcher: Dispatcher<String>,
+    lane: LaneId,
+    /// `None` with a share of a rate.
+    helpers: Option<Helpers<'m>>,
+    /// The calls whose outcomes have not been taken, and the number of those before them.
+    submitted: VecDeque<Call>,
+    taken: u64,
     results: BTreeSet<String>,
-    pace: Option<Pace>,
 }
 
-impl Mapper<'_> {
+impl<'m> Mapper<'m> {
+    fn new(offers: &'m Offers, attempt: &Attempt<'m>) -> Self {
+        let share = attempt.observer.share().map(|(held, units)| Share { held, units });
+        let mut settings = Settings::default();
+        if share.is_some() {
+            settings.rate = Some(Rate { amount: 1.0, seconds: CALL_INTERVAL.as_secs_f64() });
+            settings.retries = 1;
+        }
+
+        let mut dispatcher = Dispatcher::new(settings, attempt.id.into());
+        let lane = dispatcher.open(share, now());
+        let mut helpers = None;
+        if share.is_some() {
+            dispatcher.set_max_interpreters(1);
+            dispatcher.join(OWN_INTERPRETER);
+        } else {
+            helpers = Some(Helpers::new(offers, lane));
+        }
+
+        Self {
+            attempt: *attempt,
+            journal: attempt.observer.journal(),
+            input: String::new(),
+            dispatcher,
+            lane,
+            helpers,
+            submitted: VecDeque::new(),
+            taken: 0,
+            results: BTreeSet::new(),
+        }
+    }
+
     /// The results that earlier attempts have saved, as lines.
     fn saved(&self) -> Option<String> {
         let cluster = Cluster::current()?;
@@ -220,7 +227,7 @@ impl Mapper<'_> {
         String::from_utf8(file.bytes().into()).ok()
     }
 
-    fn offer(&mut self, line: &str) {
+    fn submit(&mut self, line: &str) {
         let saved = self.saved().unwrap_or_default();
         if saved.lines().any(|result| result == result_of(line)) {
             sometimes("a saved call is reused");
@@ -230,64 +237,103 @@ impl Mapper<'_> {
 
         let job = number_of(self.attempt.job).unwrap_or(0);
         let Attempt { task: map, id: attempt, .. } = self.attempt;
-        let call = Call { job, map, attempt, line: line.into() };
-        if let Some(pace) = &mut self.pace {
-            pace.waiting.push_back(call);
-            return;
-        }
+        self.submitted.push_back(Call { job, map, attempt, line: line.into() });
 
-        let piece = serde_json::json!([job, map, attempt, line]).to_string();
-        self.offers.offer(piece.as_bytes().into(), &mut self.tickets);
-        self.offered.push_back(call);
+        let argument = serde_json::json!([job, map, attempt, line]).to_string();
+        self.dispatcher.submit(self.lane, Item { argument, rows: 1, is_saved: false });
     }
 
-    fn has_calls_left(&self) -> bool {
-        let has_paced_calls = self.pace.as_ref().is_some_and(|pace| !pace.waiting.is_empty());
-        has_paced_calls || !self.tickets.is_empty()
-    }
-
-    /// Does one step of work: collects a helper's result, makes a call itself, or sleeps if neither is possible.
-    /// Returns `None` on failure.
+    /// Does one step of work, or sleeps if there is none. Returns `None` on failure.
     fn advance(&mut self) -> Option<()> {
-        if let Some(pace) = &mut self.pace {
-            return match pace.take_due() {
-                Some(call) => self.complete(&call, None),
-                None => blocking::sleep(POLL_INTERVAL).ok(),
-            };
+        let has_worked = if self.helpers.is_some() { self.share_calls()? } else { self.make_paced_call()? };
+        if !has_worked {
+            blocking::sleep(POLL_INTERVAL).ok()?;
         }
 
-        let (next, ..) = self.offers.next(&mut self.tickets, 1);
-        let (call, helper_result) = match next {
-            Next::Nothing => {
-                sometimes("a task waits for its helpers");
-                return blocking::sleep(POLL_INTERVAL).ok();
-            }
-            Next::Own(position) => (self.offered.remove(position)?, None),
-            Next::Result(result) => {
-                sometimes("a helper's result arrives");
-                let call = self.offered.pop_front()?;
-                let result = String::from_utf8(result).ok();
-                (call, result.filter(|result| !result.is_empty()))
-            }
-        };
-        self.complete(&call, helper_result)
+        for part in self.dispatcher.take_results(self.lane).parts {
+            let call = self.submitted.pop_front()?;
+            self.taken += 1;
+            let result = match part.outcome {
+                Outcome::Done(result) => result,
+                Outcome::Own if self.results.contains(&(result_of(&call.line) + "\n")) => continue,
+                Outcome::Own => self.make(&call)?,
+                _ => return None,
+            };
+            assert_eq!(result, result_of(&call.line), "the dispatcher keeps the order of a lane");
+        }
+        Some(())
     }
 
-    /// Makes a call, unless a helper has made it, and keeps its result. Returns `None` on failure.
-    fn complete(&mut self, call: &Call, helper_result: Option<String>) -> Option<()> {
+    /// Keeps the results of helpers, or else takes a call back and makes it. Returns whether it did either.
+    fn share_calls(&mut self) -> Option<bool> {
+        let helpers = self.helpers.as_mut()?;
+        let encode = |call: &gristmill_dispatch::Call<String>| Ok(call.attempts[0].argument.clone().into());
+        let Ok(()) = helpers.offer::<_, Infallible>(&mut self.dispatcher, now(), encode);
+
+        let returned = helpers.take_returned();
+        if !returned.is_empty() {
+            sometimes("a helper's result arrives");
+            return returned.into_iter().try_for_each(|returned| self.accept(returned)).map(|()| true);
+        }
+
+        let Some(items) = helpers.take_back(&mut self.dispatcher, now()) else {
+            sometimes("a task waits for its helpers");
+            return Some(false);
+        };
+        self.make(&self.call_of(items.start)?)?;
+        Some(true)
+    }
+
+    fn accept(&mut self, Returned { call: id, result }: Returned) -> Option<()> {
+        let result = String::from_utf8(result).ok()?;
+        if let Some(call) = self.submitted.iter().find(|call| result_of(&call.line) == result) {
+            self.keep(&call.clone(), &result)?;
+            self.dispatcher.report(id, Report::Done { rows: 1, result }, now());
+        }
+        self.end(id);
+        Some(())
+    }
+
+    /// Returns whether a call was due.
+    fn make_paced_call(&mut self) -> Option<bool> {
+        let Some(due) = self.dispatcher.next_calls(OWN_INTERPRETER, now()).calls.pop() else { return Some(false) };
+        let attempt = due.attempts.first()?;
+        self.dispatcher.report(due.id, Report::Started, now());
+        let report = match self.make(&self.call_of(attempt.item)?) {
+            Some(result) => Report::Done { rows: 1, result },
+            None if attempt.may_retry => Report::Failed { asked: 0.0, then: Failure::Retry },
+            None => Report::Failed { asked: 0.0, then: Failure::Fatal(OUTAGE.into()) },
+        };
+        self.dispatcher.report(due.id, report, now());
+        self.end(due.id);
+        Some(true)
+    }
+
+    /// Each call counts as slow, so that the dispatcher hands them out one by one.
+    fn end(&mut self, call: CallId) {
+        self.dispatcher.report(call, Report::Ended { seconds: POLL_INTERVAL.as_secs_f64() }, now());
+    }
+
+    fn call_of(&self, item: u64) -> Option<Call> {
+        self.submitted.get((item - self.taken) as usize).cloned()
+    }
+
+    /// Makes a call, and keeps its result. Returns `None` on failure.
+    fn make(&mut self, call: &Call) -> Option<String> {
         let is_helper = false;
         let never_stop = AtomicBool::new(false);
-        let mut result = match helper_result {
-            Some(result) => result,
-            None => call.make(is_helper, &never_stop)?,
-        };
-        result.push('\n');
+        let result = call.make(is_helper, &never_stop)?;
+        self.keep(call, &result)?;
+        Some(result)
+    }
 
+    fn keep(&mut self, call: &Call, result: &str) -> Option<()> {
+        let line = format!("{result}\n");
         if let Some(journal) = &self.journal {
-            journal.append(result.as_bytes()).ok()?;
+            journal.append(line.as_bytes()).ok()?;
         }
         call.report(CallEvent::IsKept);
-        self.results.insert(result);
+        self.results.insert(line);
         Some(())
     }
 }
@@ -301,13 +347,13 @@ impl Session for Mapper<'_> {
     fn finish(&mut self, out: &mut Vec<u8>) -> Result<Option<Counters>, Failed> {
         let input = std::mem::take(&mut self.input);
         for line in input.lines() {
-            self.offer(line);
+            self.submit(line);
         }
 
         let rows_in = self.results.len() as u64;
         let function = Function { name: NAME.into(), step: 1, position: 1, rows_in, ..Function::default() };
         self.attempt.observer.functions("", vec![function].into());
-        if !self.has_calls_left() {
+        if self.submitted.is_empty() {
             out.extend(self.results.iter().flat_map(|result| result.bytes()));
             return Ok(Some(Counters::new()));
         }
@@ -321,6 +367,8 @@ impl Session for Mapper<'_> {
 
 impl Drop for Mapper<'_> {
     fn drop(&mut self) {
-        self.offers.withdraw(&self.tickets);
+        if let Some(helpers) = &mut self.helpers {
+            helpers.withdraw(&mut self.dispatcher, now());
+        }
     }
 }

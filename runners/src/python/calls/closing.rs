@@ -3,11 +3,9 @@
 //! Later records go to new instances.
 //!
 //! Time is divided into rounds: a task that has had its last result ends the current round, and an instance that was
-//! built in an earlier round takes no more pieces.
+//! built in an earlier round takes no more calls.
 
 use std::collections::BTreeMap;
-
-use super::replies::Reply;
 
 /// How far the instances that a task has used are closed.
 pub(crate) enum Closed {
@@ -25,12 +23,12 @@ pub(super) struct Closing {
     open: BTreeMap<usize, u64>,
     /// Number of instances that have ended without being closed, and the error of the last.
     failures: u64,
-    failure: Option<Reply>,
+    failure: Option<Vec<u8>>,
 }
 
 /// A task's use of the instances of one function.
 pub(super) struct Use {
-    /// The number of failures before the task's first piece.
+    /// The number of failures before the task's first item.
     earlier_failures: u64,
     /// The round that the task has ended.
     last_round: Option<u64>,
@@ -47,7 +45,7 @@ impl Closing {
     }
 
     /// Records the end of an actor's instance. `failure` is set if records may have been lost with it.
-    pub(super) fn end(&mut self, actor: usize, failure: Option<Reply>) {
+    pub(super) fn end(&mut self, actor: usize, failure: Option<Vec<u8>>) {
         self.open.remove(&actor);
         if failure.is_some() {
             self.failures += 1;
@@ -73,7 +71,7 @@ impl Closing {
     }
 
     /// The error of an instance that may have held the task's records.
-    pub(super) fn failure(&self, used: &Use) -> Option<Reply> {
+    pub(super) fn failure(&self, used: &Use) -> Option<Vec<u8>> {
         if self.failures > used.earlier_failures { self.failure.clone() } else { None }
     }
 }

@@ -1,6 +1,5 @@
 //! Connects an attempt to the saved calls of its job's checkpoint.
 
-use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -9,6 +8,7 @@ use gristmill_engine::runner::{Attempt, Counters};
 use gristmill_engine::stats::counters;
 use gristmill_engine::steps::Pass;
 
+use super::error::Error;
 use crate::python::frame::{Frame, Up};
 use crate::python::interpreter::file;
 use crate::python::plan::{Plan, Saving, function_name};
@@ -146,22 +146,18 @@ pub(crate) struct Entries {
     loans: Loans,
 }
 
-fn write_failed(e: io::Error) -> String {
-    format!("cannot write the checkpoint: {e}")
-}
-
 impl Entries {
     /// Answers a `Tables` or `Take` frame.
-    pub(super) fn answer(&self, frame: &Frame<'_>) -> Result<Vec<u8>, String> {
+    pub(super) fn answer(&self, frame: &Frame<'_>) -> Result<Vec<u8>, Error> {
         let answer = match frame.kind {
             Up::Tables => self.loans.tables(frame.payload),
             _ => self.loans.take(frame.payload),
         };
-        answer.map_err(|e| format!("cannot read the checkpoint: {e}"))
+        answer.map_err(Error::ReadCheckpoint)
     }
 
-    pub(super) fn keep(&self) -> Result<bool, String> {
-        self.loans.keep().map_err(write_failed)
+    pub(super) fn keep(&self) -> Result<bool, Error> {
+        self.loans.keep().map_err(Error::WriteCheckpoint)
     }
 
     pub(super) fn give_back(&self) {
@@ -174,10 +170,10 @@ impl Entries {
 }
 
 /// Saves the calls in the payload of an [`Up::Save`], if the task has a checkpoint.
-pub(super) fn save(entries: Option<&Entries>, payload: &[u8]) -> Result<(), String> {
-    let (_ticket, calls) = payload.split_first_chunk::<8>().ok_or("its entry for the checkpoint is invalid")?;
+pub(super) fn save(entries: Option<&Entries>, payload: &[u8]) -> Result<(), Error> {
+    let (_call, calls) = payload.split_first_chunk::<8>().ok_or(Error::InvalidFrame)?;
     match entries {
-        Some(entries) => entries.loans.save(calls).map_err(write_failed),
+        Some(entries) => entries.loans.save(calls).map_err(Error::WriteCheckpoint),
         None => Ok(()),
     }
 }

@@ -63,9 +63,9 @@ fn read_folder(root: &Path, folder: &str, files: &mut Vec<(&str, &str)>) -> io::
 
 const EMBEDDED: Programs = package!(
     "": "__init__";
-    "_calls/": "__init__" "actor" "actors" "arguments" "attempts" "awaiting" "causes" "concurrent" "copies" "direct"
-        "file_events" "function" "helpers" "instances" "opened" "outcomes" "partial" "rates" "responses" "retry_on"
-        "row_actors" "row_results" "runs" "saved" "service" "tables" "verdicts" "watch" "window";
+    "_calls/": "__init__" "actor" "actors" "arguments" "attempts" "awaiting" "callee" "causes" "concurrent" "copies"
+        "direct" "file_events" "function" "helpers" "instances" "lane" "local_actor" "messages" "opened" "outcomes"
+        "partial" "responses" "retry_on" "row_actors" "row_results" "runs" "saved" "tables" "verdicts" "watch" "window";
     "_checkpoint/": "__init__" "calls" "definitions" "file_states" "fingerprints" "guards" "library_state" "named_files"
         "observer" "observing" "openers" "records" "source_files" "task_files" "versions";
     "_client/": "__init__" "advice" "argument_types" "arrow_results" "attached" "call_counts" "cell_texts" "checkpoints"

@@ -12,7 +12,7 @@ use gristmill_engine::sync::lock;
 use super::attached::Attached;
 use super::reports::{Defined, ReportedFailure, failed};
 use crate::process::folder::Folder;
-use crate::process::session::Process;
+use crate::process::session::{Process, Wait};
 use crate::python::frame::{Up, first};
 
 /// Longest wait for the exit handlers of an idle interpreter.
@@ -96,13 +96,18 @@ impl Interpreter {
 
     /// Sends input and reads the output that is available. Returns how many bytes were sent.
     pub(crate) fn exchange(&mut self, input: &[u8]) -> Result<usize, Failed> {
+        self.exchange_within(input, Wait::USUAL)
+    }
+
+    /// `wait` holds only for a supervised process.
+    pub(crate) fn exchange_within(&mut self, input: &[u8], wait: Wait<'_>) -> Result<usize, Failed> {
         let Self { channel, inbox, .. } = self;
         let (sent, has_ended) = match channel {
             Channel::Attached(attached) => {
                 let sent = attached.exchange(input, inbox);
                 (Ok(sent), attached.has_ended)
             }
-            Channel::Supervised(process) => match process.exchange(input, inbox) {
+            Channel::Supervised(process) => match process.exchange_within(input, inbox, wait) {
                 Ok(sent) => match process.has_ended() {
                     Ok(has_ended) => (Ok(sent), has_ended),
                     Err(e) => (Err(e), true),

@@ -30,7 +30,7 @@ pub(crate) use sort::{Descends, Sort, SortKeys};
 const MAX_ACTORS: usize = 256;
 
 /// The version of the plans that this build runs, as in `_worker/plan.py`.
-const VERSION: u32 = 17;
+const VERSION: u32 = 18;
 
 /// The value of `--plan`.
 #[derive(Clone, Debug, Deserialize)]
@@ -50,7 +50,7 @@ pub(crate) struct Plan {
     /// Whether one task may read several small files.
     #[serde(default)]
     joins_files: bool,
-    /// The functions that run in actors.
+    /// The functions with options.
     #[serde(default)]
     pub(crate) actors: Vec<Limits>,
     /// If set, an unreadable record fails the job. Only records on which a function fails may be skipped.
@@ -117,13 +117,16 @@ pub(crate) struct Import {
     pub(crate) functions: BTreeSet<String>,
 }
 
-/// Settings for the actors of one function.
-#[derive(Clone, Debug, Deserialize)]
+/// Settings for the calls and the actors of one function.
+#[derive(Clone, Debug, Default, Deserialize)]
 pub(crate) struct Limits {
     /// Number of actors on each machine; by default one per thread.
     pub(crate) interpreters: Option<usize>,
-    /// Whether each actor makes several calls at once.
-    pub(crate) is_concurrent: bool,
+    #[serde(default)]
+    pub(crate) calls: gristmill_dispatch::Settings,
+    /// Whether each concurrent call needs a thread.
+    #[serde(default)]
+    pub(crate) has_threads: bool,
     /// Set if the actors stay alive for later jobs.
     pub(crate) kept: Option<Instance>,
     /// The kinds of tasks, by `function_name`, whose helpers may also run this function.

@@ -1,8 +1,5 @@
-//! A helper: an idle interpreter that computes a piece of another task. `calls/helpers.rs` is that task's side.
-//!
-//! A piece begins with its [`Site`](frame::Site). For `Helpers`, the frames of a small task follow. For `Actors`, the
-//! number of a function follows, and then the piece for that function's actors. The result is a line of JSON with the
-//! counters and messages, followed by the `Save` and `Outcomes` frames.
+//! A helper: an idle interpreter that makes calls of another task, as a small task of its own. `calls/sharing.rs` is
+//! the other task's side, and describes the result.
 
 use std::path::Path;
 use std::sync::Mutex;
@@ -13,6 +10,8 @@ use gristmill_engine::runner::Session as _;
 use gristmill_engine::sync::lock;
 
 use super::{Assigned, Task};
+use crate::python::calls::Calls;
+use crate::python::calls::actors::Actors;
 use crate::python::frame::{self, Down};
 use crate::python::input::feeder::Feeder;
 use crate::python::interpreter::file::File;
@@ -54,7 +53,7 @@ impl File {
         true
     }
 
-    pub(crate) fn compute(&self, piece: &[u8], context: &Context<'_>) -> Option<Vec<u8>> {
+    pub(crate) fn compute(&self, piece: &[u8], actors: &Actors, context: &Context<'_>) -> Option<Vec<u8>> {
         let pool = &self.interpreters.pool;
         let notes = Notes::default();
         let recorder = Recorder::default();
@@ -70,8 +69,9 @@ impl File {
             Some(idle) => idle,
             None => self.interpreter(self.interpreters.loaded.get()?).ok()?,
         };
-        let mut task =
-            Task::new(pool, &notes, Assigned::Now(Box::new(interpreter)), &recorder, Feeder::of_frames(&frames));
+        let assigned = Assigned::Now(Box::new(interpreter));
+        let calls = Calls::new(actors, None, Vec::new());
+        let mut task = Task::new(pool, &notes, assigned, &recorder, Feeder::of_frames(&frames), calls);
         let mut out = Vec::new();
 
         while !context.stop.load(Ordering::Relaxed) {

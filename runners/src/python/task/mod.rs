@@ -27,7 +27,7 @@ use super::calls::{Calls, Closed};
 use super::codec::marshal::Reader;
 use super::codec::pairs::TOO_LARGE;
 use super::codec::values::Values;
-use super::frame::{self, Frame, HEAD, Up};
+use super::frame::{self, Frame, HEAD, NO_LANE, Up};
 use super::input::feeder::Feeder;
 use super::interpreter::pool::{ABORT_TIMEOUT, Channel, Interpreter, Pool, ask_to_exit, retire};
 use super::interpreter::reports::{Notes, Precaution, ReportedFailure, failed};
@@ -88,8 +88,8 @@ pub(crate) struct Task<'t> {
     finished_total: u64,
     /// Name, format and partition of each input file that was announced but not yet passed to the feeder.
     next_inputs: Vec<(String, Format, Vec<PartitionCell>)>,
+    calls: Calls<'t>,
     /// `None` for the task of a helper.
-    calls: Option<Calls<'t>>,
     guard: Option<Guard<'t>>,
     /// The counters that the task's helpers have reported.
     helper_counters: Counters,
@@ -131,6 +131,7 @@ impl<'t> Task<'t> {
         assigned: Assigned<'t>,
         observer: &'t dyn Observer,
         feeder: Feeder,
+        calls: Calls<'t>,
     ) -> Self {
         let (interpreter, start) = match assigned {
             Assigned::Now(interpreter) => (Some(begun(*interpreter)), None),
@@ -149,7 +150,7 @@ impl<'t> Task<'t> {
             sent_total: 0,
             finished_total: 0,
             next_inputs: Vec::new(),
-            calls: None,
+            calls,
             guard: None,
             helper_counters: Counters::new(),
             name: String::new(),
@@ -179,12 +180,10 @@ impl<'t> Task<'t> {
     pub(crate) fn of_attempt(
         mut self,
         attempt: &Attempt<'t>,
-        calls: Calls<'t>,
         guard: Guard<'t>,
         limited: Option<Limited<'t>>,
         chunks: Option<Chunks<'t>>,
     ) -> Self {
-        self.calls = Some(calls);
         self.guard = Some(guard);
         self.name = attempt.to_string();
         self.progress_name = attempt.progress_name();
@@ -199,17 +198,19 @@ impl<'t> Task<'t> {
         self
     }
 
-    /// Answers the interpreter's pending request for outcomes, and forwards the messages and counters of helpers and
-    /// actors.
+    fn is_helper(&self) -> bool {
+        self.guard.is_none()
+    }
+
+    /// Answers the interpreter's pending question, and forwards the messages and counters of helpers and actors.
     fn answer(&mut self) -> Result<(), Failed> {
-        let Some(calls) = &mut self.calls else { return Ok(()) };
-        let reported = calls.advance().map_err(failed)?;
+        let reported = self.calls.advance()?;
         if self.awaits_turn
             && let Some(limited) = &mut self.limited
             && limited.take_turn()
         {
             self.awaits_turn = false;
-            calls.reply(&limited.remaining.to_le_bytes());
+            self.calls.reply(&limited.remaining.to_le_bytes());
         }
 
         reported.forward(self.notes, self.job_observer, self.observer, &self.name);
@@ -225,13 +226,11 @@ impl<'t> Task<'t> {
         let frames = &mut self.feeder.router.frames;
 
         let mut input = &frames[self.sent..];
-        if let Some(calls) = &mut self.calls
-            && calls.holds_input
-        {
+        if self.calls.holds_input {
             if self.frame_remainder == 0 {
-                let (front, _) = calls.answer.as_slices();
+                let (front, _) = self.calls.answer.as_slices();
                 let written = interpreter.exchange(front)?;
-                calls.answer.drain(..written);
+                self.calls.answer.drain(..written);
                 return Ok(());
             }
             input = &input[..input.len().min(self.frame_remainder)];
@@ -344,6 +343,9 @@ impl<'t> Task<'t> {
         let sent = self.send();
         let Some(interpreter) = &mut self.interpreter else { return Ok(()) };
         interpreter.log(self.observer, &self.name);
+        if interpreter.inbox.is_empty() && interpreter.process().is_some() {
+            self.calls.check_time_limits()?;
+        }
 
         let mut inbox = std::mem::take(&mut interpreter.inbox);
         let mut consumed = 0;
@@ -396,20 +398,20 @@ impl<'t> Task<'t> {
                 }
                 Ok(())
             }
-            Up::Offer | Up::Ask | Up::Tables | Up::Take | Up::Resume | Up::Save | Up::Outcomes => {
-                match &mut self.calls {
-                    Some(calls) => calls.handle(frame).map_err(failed),
-                    None => {
-                        out.extend_from_slice(whole);
-                        Ok(())
-                    }
-                }
+            // A helper returns these frames to the task that it works for.
+            Up::Save | Up::Reports if self.is_helper() && (kind == Up::Save || payload.starts_with(&NO_LANE)) => {
+                out.extend_from_slice(whole);
+                Ok(())
+            }
+            Up::Ask | Up::Tables | Up::Take | Up::Resume | Up::Save | Up::Reports => {
+                let Some(interpreter) = &self.interpreter else { return Err(failed(frame.unexpected())) };
+                Ok(self.calls.handle(frame, interpreter.folder.path())?)
             }
             Up::Turn => {
-                let (Some(calls), Some(_)) = (&mut self.calls, &self.limited) else {
+                if self.limited.is_none() {
                     return Err(failed(frame.unexpected()));
-                };
-                calls.holds_input = true;
+                }
+                self.calls.holds_input = true;
                 self.awaits_turn = true;
                 Ok(())
             }
@@ -425,9 +427,7 @@ impl<'t> Task<'t> {
                     Up::Fetch => self.feeder.fetch(payload),
                     _ => self.feeder.router.operate(payload, out),
                 };
-                let answer = answer.map_err(failed)?;
-                let Some(calls) = &mut self.calls else { return Err(failed(frame.unexpected())) };
-                calls.reply(&answer);
+                self.calls.reply(&answer.map_err(failed)?);
                 Ok(())
             }
             Up::Read => {
@@ -507,8 +507,7 @@ impl<'t> Task<'t> {
 
     /// Returns whether all instances are closed that must be before the task ends.
     fn close_instances(&mut self) -> Result<bool, Failed> {
-        let Some(calls) = &mut self.calls else { return Ok(true) };
-        let (closed, reported) = calls.close_instances();
+        let (closed, reported) = self.calls.close_instances();
         reported.forward(self.notes, self.job_observer, self.observer, &self.name);
         match closed {
             Closed::Yes => Ok(true),
@@ -519,8 +518,7 @@ impl<'t> Task<'t> {
 
     /// Fails the attempt, so that it restarts, if another task has claimed one of the saved calls that it has used.
     fn keep_saved_calls(&mut self) -> Result<(), Failed> {
-        let Some(calls) = &self.calls else { return Ok(()) };
-        if calls.keep_saved().map_err(failed)? {
+        if self.calls.keep_saved()? {
             return Ok(());
         }
 
@@ -660,8 +658,7 @@ impl Session for Task<'_> {
                 }
             }
             interpreter.log(self.observer, &self.name);
-            let is_helper = self.calls.is_none();
-            if is_helper {
+            if self.is_helper() {
                 self.pool.keep(interpreter);
             } else if self.is_spent {
                 retire([interpreter]);
@@ -728,9 +725,7 @@ impl Session for Task<'_> {
     }
 
     fn supply(&mut self, bytes: &[u8]) {
-        if let Some(calls) = &mut self.calls {
-            calls.reply(bytes);
-        }
+        self.calls.reply(bytes);
     }
 
     fn has_enough(&self) -> bool {
@@ -775,8 +770,8 @@ impl Session for Task<'_> {
 impl Drop for Task<'_> {
     fn drop(&mut self) {
         if self.has_instances {
-            // Withdraw its pieces first, so that no further one is begun.
-            self.calls = None;
+            // Withdraw its items first, so that no further call is begun.
+            self.calls.close_lanes();
             ask_to_exit(self.interpreter.as_mut_slice(), || ABORT_TIMEOUT);
         }
     }
