@@ -24,6 +24,7 @@ from gristmill._script.failures import Forwarded, UserError
 from gristmill._script.user_warnings import note
 from gristmill._task import profile
 from gristmill._task.frames import Topic
+from gristmill._task.streams import Bytes
 from gristmill._task.task import Task
 from gristmill._task.writer import Record, Records, Writer
 
@@ -212,7 +213,7 @@ class Actors(Window):
     def is_full(self) -> bool:
         return self.covers_limit() or super().is_full()
 
-    def ask(self, items: Sequence[bytes], needed: int) -> Answer:
+    def ask(self, items: Sequence[Bytes], needed: int) -> Answer:
         reused = 0
         if items and self.saved_calls and self.user_function.max_failures is not None:
             reused = self.saved_calls.take_reused_records()

@@ -27,6 +27,7 @@ from gristmill._calls.outcomes import (
     Outcome,
     gather,
     item_of,
+    split_item,
     take_remarks,
 )
 from gristmill._calls.runs import call_run
@@ -391,10 +392,10 @@ class Callee:
             CALL.reset(token)
 
     def join(self, attempt: Attempt) -> Message:
-        file = io.BytesIO(attempt.payload)
-        item = Item._make(marshal.load(file))
+        item, outcomes = split_item(attempt.payload)
+        file = io.BytesIO(outcomes)
         parts = []
-        while file.tell() < len(attempt.payload):
+        while file.tell() < len(outcomes):
             parts.append(Outcome(*marshal.load(file)))
 
         self.save(attempt, item.key, joined(parts))
@@ -432,7 +433,7 @@ def pack_half(item: Item, half: Record, first_row: int) -> bytes:
         rows=len(half),
         is_saved_part=bool(item.key) or item.is_saved_part,
     )
-    return part.packed()
+    return part.head() + part.data
 
 
 def joined(parts: list[Outcome]) -> Outcome:

@@ -11,6 +11,7 @@ import functools
 import io
 import math
 import pickle
+import re
 import struct
 import sys
 from itertools import islice
@@ -28,7 +29,8 @@ from gristmill._task.writer import Record
 # either.
 ARROW = b"A"
 WITH_NAMES = b"N"
-PICKLED_NAN = pickle.BINFLOAT + struct.pack(">d", math.nan)
+# The bytes end with zeros, so `in` would be ten times slower than this on the zeros of arrays.
+PICKLED_NAN = re.compile(re.escape(pickle.BINFLOAT + struct.pack(">d", math.nan)))
 PICKLE_PROTOCOL = 5
 # Maximum bytes of results that are buffered in memory, and the estimated size in bytes of a small
 # value.
@@ -98,7 +100,7 @@ def packed(value: Record, is_batch: bool = False) -> bytes:
         if is_batch and type(value) is not list:
             # Pickling a slice would include the whole underlying batch.
             stream = arrow.serialised(arrow.compact(value))
-            return ARROW + bytes(stream)
+            return b"".join((ARROW, stream))
         data = classes.dumps(value)
     except Exception as error:
         raise UserError(
@@ -109,7 +111,7 @@ def packed(value: Record, is_batch: bool = False) -> bytes:
 
 
 def with_names(value: Record, data: bytes) -> bytes:
-    if PICKLED_NAN in data:
+    if PICKLED_NAN.search(data):
         with contextlib.suppress(ValueError):
             return WITH_NAMES + pickled(value, NamingPickler)
     return data
@@ -130,14 +132,16 @@ def packed_if_exact(value: Record, is_strict: bool, is_batch: bool = False) -> b
     return with_names(value, data)
 
 
-def unpacked(data: bytes) -> Record:
-    if data.startswith(ARROW):
+def unpacked(data: bytes | memoryview) -> Record:
+    prefix = data[:1]
+    if prefix == ARROW:
         import pyarrow
 
-        reader = pyarrow.ipc.open_stream(data[len(ARROW) :])
+        # A copy is aligned, as the arrays that refer to it must be.
+        reader = pyarrow.ipc.open_stream(bytes(data[1:]))
         return reader.read_next_batch()
-    if data.startswith(WITH_NAMES):
-        file = io.BytesIO(data[len(WITH_NAMES) :])
+    if prefix == WITH_NAMES:
+        file = io.BytesIO(data[1:])
         return NamingUnpickler(file).load()
     return pickle.loads(data)
 

@@ -41,6 +41,7 @@ from gristmill._script.values import IMMUTABLE
 from gristmill._task import profile
 from gristmill._task.frames import NO_LANE, Topic, Up
 from gristmill._task.selections import Selection
+from gristmill._task.streams import Bytes
 from gristmill._task.task import Task
 from gristmill._task.writer import Record, Records, UserFunction, Writer
 
@@ -620,7 +621,7 @@ class Helpers(Window):
             self.submitted[self.passed_on + len(self.submitted)] = self.current, item
         super().end_piece()
 
-    def ask(self, items: Sequence[bytes], needed: int) -> Answer:
+    def ask(self, items: Sequence[Bytes], needed: int) -> Answer:
         answer = self.lane.ask(items, needed, measured=self.measured)
         self.helper_count = answer.helpers
         self.seconds = answer.seconds

@@ -10,9 +10,9 @@ import json
 import time
 from typing import Iterable, Iterator, Literal, NamedTuple, Sequence
 
-from gristmill._calls.messages import Attempt, Message, pack_item, parse_attempts, parse_messages
+from gristmill._calls.messages import Attempt, Message, parse_attempts, parse_messages, submission
 from gristmill._task.frames import NUMBER, Topic, Up
-from gristmill._task.streams import Streams
+from gristmill._task.streams import Bytes, Streams
 
 # Who makes the calls of a lane: see `Site` in runners/src/python/calls/wire.rs.
 Site = Literal["helpers", "actors", "caller", "task"]
@@ -59,16 +59,19 @@ class Lane:
 
     def ask(
         self,
-        items: Iterable[bytes] = (),
+        items: Iterable[Bytes] = (),
         needed: int = 0,
         reused: int = 0,
         measured: tuple[float, float] | None = None,
     ) -> Answer:
-        """Submits packed items, and waits briefly until the next `needed` ones have outcomes."""
+        """Submits `items`, and waits briefly until the next `needed` ones have outcomes.
+
+        Each item has the parts that `submission` returns.
+        """
         self.is_open = True
         question = {"lane": self.number, "needed": needed, "reused": reused, "measured": measured}
         head = json.dumps({**self.address, **question}).encode()
-        payload = self.streams.ask(Up.ASK, NUMBER.pack(len(head)), head, b"".join(items))
+        payload = self.streams.ask(Up.ASK, NUMBER.pack(len(head)), head, *items)
 
         fields, rest = split_prefixed(memoryview(payload))
         attempts, messages = split_prefixed(rest)
@@ -96,7 +99,7 @@ class Lane:
 
         Call `end` for each.
         """
-        answer = self.ask([pack_item(rows, is_saved=False, argument=b"")])
+        answer = self.ask(submission(rows, is_saved=False, head=b"", data=b""))
         while not answer.finished:
             yield from answer.attempts
             if not answer.attempts:

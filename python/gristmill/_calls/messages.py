@@ -67,8 +67,11 @@ class Message(NamedTuple):
         return b"".join((head, first, second))
 
 
-def pack_item(rows: int, is_saved: bool, argument: bytes) -> bytes:
-    return ITEM.pack(rows, is_saved, len(argument)) + argument
+def submission(
+    rows: int, is_saved: bool, head: bytes, data: bytes | memoryview
+) -> list[bytes | memoryview]:
+    """The parts of a question that submit one item."""
+    return [ITEM.pack(rows, is_saved, len(head) + len(data)) + head, data]
 
 
 def parse_attempts(data: bytes | memoryview) -> list[Attempt]:

@@ -7,6 +7,7 @@ a key. The records of quick calls are pickled in `runs`.
 from __future__ import annotations
 
 import marshal
+import struct
 from itertools import chain
 from typing import Any, Callable, Iterator, NamedTuple, Sequence, Tuple
 
@@ -26,11 +27,14 @@ CHANGES_SHARED_OBJECT = "changes an object that several of its records share"
 # The files on which a call depends: see `opened.py`.
 Files = Tuple[Tuple[str, str, str], ...]
 
+# The lengths of an item's other fields, and of its data.
+ITEM_LENGTHS = struct.Struct("<II")
+
 
 class Item(NamedTuple):
     """A packed record, batch or run."""
 
-    data: bytes
+    data: bytes | memoryview
     file: str | None
     # The call's packed `tables.Key`, or empty if the call is not saved.
     key: bytes
@@ -46,14 +50,25 @@ class Item(NamedTuple):
     # Whether it is a part of a batch that is saved.
     is_saved_part: bool = False
 
-    def packed(self) -> bytes:
-        # marshal accepts only plain tuples.
-        fields: tuple[Any, ...] = tuple(self)
-        return marshal.dumps(fields)
+    def head(self) -> bytes:
+        """A packed item is this and then `data`, which may be too large to be copied for free."""
+        fields: tuple[Any, ...] = self[1:]
+        packed_fields = marshal.dumps(fields)
+        return ITEM_LENGTHS.pack(len(packed_fields), len(self.data)) + packed_fields
 
 
-def item_of(data: bytes | memoryview) -> Item:
-    return Item._make(marshal.loads(data))
+def split_item(payload: bytes | memoryview) -> tuple[Item, memoryview]:
+    """The packed item at the start of a payload, and what follows it."""
+    view = memoryview(payload)
+    fields_length, data_length = ITEM_LENGTHS.unpack_from(view)
+    start = ITEM_LENGTHS.size + fields_length
+    end = start + data_length
+    fields = marshal.loads(view[ITEM_LENGTHS.size : start])
+    return Item(view[start:end], *fields), view[end:]
+
+
+def item_of(payload: bytes | memoryview) -> Item:
+    return split_item(payload)[0]
 
 
 class Outcome(NamedTuple):

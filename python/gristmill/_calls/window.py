@@ -12,7 +12,7 @@ from typing import Callable, Iterator, Sequence
 
 from gristmill._calls.copies import Aliases, packed, unpacked
 from gristmill._calls.lane import Answer, Lane
-from gristmill._calls.messages import Message, pack_item
+from gristmill._calls.messages import Message, submission
 from gristmill._calls.outcomes import REPLY_BYTES, Item, Outcome
 from gristmill._calls.runs import Run
 from gristmill._calls.saved import SavedCalls
@@ -22,6 +22,7 @@ from gristmill._script.failures import Forwarded
 from gristmill._task.figures import Count, NoCount
 from gristmill._task.frames import Topic
 from gristmill._task.position import Place, Progress
+from gristmill._task.streams import Bytes
 from gristmill._task.task import Task
 from gristmill._task.writer import Record, Records, Writer
 
@@ -114,7 +115,7 @@ class Window(Writer):
         """See `Item.rows`."""
         return 1
 
-    def ask(self, items: Sequence[bytes], needed: int) -> Answer:
+    def ask(self, items: Sequence[Bytes], needed: int) -> Answer:
         """See `Lane.ask`."""
         raise NotImplementedError
 
@@ -225,7 +226,9 @@ class Window(Writer):
         self.pending.append(pending)
         self.pending_bytes += pending.bytes
 
-        items = [pack_item(item.rows, bool(item.key), item.packed()) for item in pending.unsaved()]
+        items: list[Bytes] = []
+        for item in pending.unsaved():
+            items += submission(item.rows, bool(item.key), item.head(), item.data)
         if items:
             self.exchange(items, needed=0)
 
@@ -243,7 +246,7 @@ class Window(Writer):
 
     # Receiving outcomes.
 
-    def exchange(self, items: Sequence[bytes], needed: int) -> None:
+    def exchange(self, items: Sequence[Bytes], needed: int) -> None:
         try:
             answer = self.ask(items, needed)
             for message in answer.messages:
