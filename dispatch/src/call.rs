@@ -64,7 +64,8 @@ pub struct Attempt<P> {
     pub(crate) cost: Option<f64>,
     /// Set for a *suspect*, which was in an interpreter that crashed: how often it has crashed one alone since.
     pub(crate) crashes: Option<u32>,
-    /// Whether a helper may get it.
+    /// Whether it may be offered to helpers, which are the idle interpreters of other threads or workers. Only a first
+    /// attempt may.
     pub(crate) may_leave: bool,
 }
 

@@ -1,6 +1,6 @@
 //! Estimates the time and the bytes of a function's calls, and sizes the work of an interpreter by them.
 
-/// The target duration in seconds, and the target bytes, of what an interpreter gets at once.
+/// Quick calls are sent to an interpreter together, until they would take this long or have this many bytes.
 const TARGET_SECONDS: f64 = 0.02;
 pub(crate) const TARGET_BYTES: f64 = (256 << 10) as f64;
 /// However quick a function is, an interpreter gets at most this many of its calls at once.

@@ -217,7 +217,7 @@ impl<P: Payload> Dispatcher<P> {
     }
 }
 
-/// For [`Helpers`](crate::Helpers).
+/// The methods through which [`Helpers`](crate::Helpers) offers a lane's calls to idle interpreters.
 impl<P: Payload> Dispatcher<P> {
     pub(crate) fn set_helpers(&mut self, lane: LaneId, helpers: usize) {
         if let Some(lane) = self.lanes.get_mut(&lane) {

@@ -16,7 +16,8 @@ use crate::lane::{Lane, MAX_BYTES, Results};
 use crate::settings::{Settings, Share};
 pub use cutting::Work;
 
-/// A lane holds this many times what its interpreters get at once. Helpers may be far away, and so need more.
+/// A lane is full when it has enough calls to supply each interpreter this many times. Helpers need a longer queue,
+/// because their calls may cross the network.
 const ROUNDS: usize = 4;
 const ROUNDS_WITH_HELPERS: usize = 16;
 /// The same for concurrent calls, of which later ones go on while one is retried. It is smaller until the size of a

@@ -148,7 +148,7 @@ impl Lane<'_> {
         let state = &mut *lock(&self.group.state);
         let results = state.dispatcher.take_results(self.id);
         if !results.parts.is_empty() {
-            // A lane that held too many bytes may now have further calls.
+            // Calls pause while a lane holds too many bytes of results. Some are gone now, so wake the actors.
             self.group.notify(state);
         }
         results

@@ -48,7 +48,7 @@ pub(crate) struct Calls<'c> {
     lanes: BTreeMap<u32, Lane<'c>>,
     /// The functions whose instances must be closed before the task ends.
     uses: BTreeMap<usize, Use>,
-    /// The question that has no answer yet.
+    /// The task's last request for results, until it has been answered.
     question: Option<Question>,
     /// The unsent bytes of an answer.
     pub(crate) answer: VecDeque<u8>,

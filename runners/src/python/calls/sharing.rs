@@ -20,7 +20,7 @@ use crate::python::interpreter::reports::Reported;
 
 /// Maximum bytes of a helper's result on a cluster: the size limit of a message between workers.
 pub(super) const MAX_RESULT: usize = 4 << 20;
-/// After so many calls have failed on helpers, a function with actors gets no more of them.
+/// Once this many calls have failed on helpers, the function's calls go only to its own actors.
 const MAX_REFUSALS: u32 = 3;
 
 pub(super) struct Sharing<'s> {

@@ -19,7 +19,7 @@ pub(crate) enum Site {
     Actors,
     /// With `in_process`: the one interpreter, for all tasks.
     Caller,
-    /// The task's interpreter, for this lane alone.
+    /// The task's own interpreter. It makes only the calls of this lane.
     Task,
 }
 
