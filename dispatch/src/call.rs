@@ -41,6 +41,8 @@ pub struct Call<P> {
     pub lane: LaneId,
     /// Whether the dispatcher needs [`Report::Started`] for each attempt, and with a time limit [`Report::Returned`].
     pub is_timed: bool,
+    /// Whether its interpreter still has another call. It must end this one unmade unless all of that one succeeds.
+    pub is_ahead: bool,
     /// The rows that it may skip and go on. One more might be too many for `max_failures`.
     pub max_skips: u32,
     pub attempts: Vec<Attempt<P>>,
@@ -164,6 +166,8 @@ pub enum Failure<P> {
         reason: String,
     },
     Fatal(P),
+    /// From a helper: the row, or the batch, has crashed an interpreter by itself.
+    Crashed(P),
 }
 
 /// The outcome of some rows of an item.

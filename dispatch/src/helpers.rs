@@ -1,30 +1,28 @@
 //! Offers the calls of one lane to helpers: idle threads of this machine, or idle slots of other workers.
 //!
 //! A helper handles errors itself, and returns all reports of a call together. No call waits for a helper that has
-//! not taken it: the lane's own interpreters, or its task, take it back.
+//! not taken it: the lane's own interpreters, or its task, take it back. Only the calls of a remote function do,
+//! because nobody else may make them.
 
-use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::Duration;
 
-use gristmill_engine::job::sharing::{Next, Offers};
+use gristmill_engine::job::sharing::{Offers, Status};
 
 use crate::call::{Call, CallId, LaneId, Payload, Report};
 use crate::dispatcher::Dispatcher;
 
 /// The calls for each helper that may wait to be taken.
 const WAITING_PER_HELPER: usize = 2;
-/// With this threshold, [`Offers::next`] neither waits nor takes a piece back.
-const ONLY_LOOK: usize = usize::MAX;
 
 pub struct Helpers<'o> {
     offers: &'o Offers,
     lane: LaneId,
     /// In the order of their items.
     offered: Vec<Offer>,
-    returned: Vec<Returned>,
     count: usize,
-    has_lost_call: bool,
+    /// The most helpers that one call has lost, if one was lost since this was last taken.
+    losses: Option<u32>,
 }
 
 struct Offer {
@@ -32,17 +30,20 @@ struct Offer {
     items: Range<u64>,
     ticket: u64,
     is_taken: bool,
+    losses: u32,
 }
 
 /// What a helper has returned. Pass its reports to the dispatcher, and end the call even if there are none.
 pub struct Returned {
     pub call: CallId,
     pub result: Vec<u8>,
+    /// Why the helper cannot run the function at all.
+    pub refusal: Option<String>,
 }
 
 impl<'o> Helpers<'o> {
     pub fn new(offers: &'o Offers, lane: LaneId) -> Self {
-        Self { offers, lane, offered: Vec::new(), returned: Vec::new(), count: 0, has_lost_call: false }
+        Self { offers, lane, offered: Vec::new(), count: 0, losses: None }
     }
 
     /// The number of helpers, as of the last [`Helpers::offer`].
@@ -50,9 +51,10 @@ impl<'o> Helpers<'o> {
         self.count
     }
 
-    /// Whether a helper has taken a call and then stopped responding, since this was last asked.
-    pub fn take_loss(&mut self) -> bool {
-        std::mem::take(&mut self.has_lost_call)
+    /// If a helper has taken a call and then stopped responding, since this was last asked: how many helpers have done
+    /// so for that call.
+    pub fn take_losses(&mut self) -> Option<u32> {
+        self.losses.take()
     }
 
     pub fn has_offers(&self) -> bool {
@@ -70,7 +72,7 @@ impl<'o> Helpers<'o> {
         now: Duration,
         mut encode: impl FnMut(&Call<P>) -> Result<Vec<u8>, E>,
     ) -> Result<(), E> {
-        (_, self.count, _) = self.offers.next(&mut VecDeque::new(), ONLY_LOOK);
+        self.count = self.offers.want_helpers();
         dispatcher.set_helpers(self.lane, self.count);
 
         // Interpreters cannot take an offer back while the task is busy, so leave them most calls. Some are offered
@@ -80,44 +82,42 @@ impl<'o> Helpers<'o> {
         while self.waiting_count() < max_waiting
             && let Some(call) = dispatcher.next_call_for_helper(self.lane, now)
         {
-            let mut tickets = VecDeque::new();
-            self.offers.offer(encode(&call)?.into(), &mut tickets);
-
+            let ticket = self.offers.offer(encode(&call)?.into());
             let first = call.attempts[0].item;
             let items = first..first + call.attempts.len() as u64;
             let index = self.offered.partition_point(|offer| offer.items.start < first);
-            self.offered.insert(index, Offer { call: call.id, items, ticket: tickets[0], is_taken: false });
+            self.offered.insert(index, Offer { call: call.id, items, ticket, is_taken: false, losses: 0 });
         }
         Ok(())
     }
 
     /// Takes all results that have arrived.
     pub fn take_returned(&mut self) -> Vec<Returned> {
+        let mut returned = Vec::new();
         self.offered.retain_mut(|offer| {
-            let (next, _, waiting) = self.offers.next(&mut [offer.ticket].into(), ONLY_LOOK);
-            if let Next::Result(result) = next {
-                self.returned.push(Returned { call: offer.call, result });
-                return false;
+            let call = offer.call;
+            match self.offers.take_status(offer.ticket) {
+                Status::Done(result) => returned.push(Returned { call, result, refusal: None }),
+                Status::Refused(reason) => returned.push(Returned { call, result: Vec::new(), refusal: Some(reason) }),
+                Status::Open { is_taken, losses } => {
+                    if losses > offer.losses {
+                        self.losses = self.losses.max(Some(losses));
+                    }
+                    offer.is_taken = is_taken;
+                    offer.losses = losses;
+                    return true;
+                }
             }
-
-            self.has_lost_call |= offer.is_taken && waiting > 0;
-            offer.is_taken = waiting == 0;
-            true
+            false
         });
-        std::mem::take(&mut self.returned)
+        returned
     }
 
     /// Waits briefly for the oldest call, unless it can be taken back.
-    pub fn wait(&mut self) {
-        let Some(Offer { call, ticket, .. }) = self.offered.first() else { return };
-        let result = match self.offers.next(&mut [*ticket].into(), 0) {
-            (Next::Nothing, ..) => return,
-            (Next::Result(result), ..) => result,
-            (Next::Own(_), ..) => Vec::new(),
-        };
-
-        self.returned.push(Returned { call: *call, result });
-        self.offered.remove(0);
+    pub fn wait(&self) {
+        if let Some(oldest) = self.offered.first() {
+            self.offers.wait(oldest.ticket);
+        }
     }
 
     /// Whether more calls wait than the helpers will soon take.
@@ -146,10 +146,8 @@ impl<'o> Helpers<'o> {
 
     /// Withdraws all offers.
     pub fn withdraw<P: Payload>(&mut self, dispatcher: &mut Dispatcher<P>, now: Duration) {
-        self.offers.withdraw(&self.offered.iter().map(|offer| offer.ticket).collect());
-
-        let offered = self.offered.drain(..).map(|offer| offer.call);
-        for call in offered.chain(self.returned.drain(..).map(|returned| returned.call)) {
+        for Offer { call, ticket, .. } in self.offered.drain(..) {
+            self.offers.withdraw(ticket);
             dispatcher.report(call, Report::Ended { seconds: 0.0 }, now);
         }
     }

@@ -35,6 +35,12 @@ pub struct Settings {
     pub cost_rate: Option<Rate>,
     pub max_pause: Option<f64>,
     pub max_failures: Option<f64>,
+    /// Whether an interpreter that makes calls in turn takes its next batch while it still works on one.
+    #[serde(skip)]
+    pub looks_ahead: bool,
+    /// Whether only helpers make calls, so that one which they leave unfinished is offered again.
+    #[serde(skip)]
+    pub is_remote: bool,
 }
 
 /// An amount of calls or of their cost, and the seconds in which a service allows it.

@@ -161,7 +161,7 @@ OTHER_KEYWORDS = [
     ("ds.map(len, batch_size=2)", "use map_batches"),
     ("ds.map_batches(len, batch_format='numpy')", "use format="),
     ("ds.map(len, fn_constructor_args=[1])", "use args="),
-    ("ds.map(len, num_gpus=1)", 'use require="gpu"'),
+    ("ds.map(len, gpus=1)", "use num_gpus="),
     ("ds.map(fn=len)", "pass the function as the argument f"),
     ("ds.map(len, retry=2)", "use retries="),
     ("ds.write_parquet('out', mode='overwrite')", "use overwrite=True"),

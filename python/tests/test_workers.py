@@ -1,4 +1,4 @@
-"""Functions on several workers: a concurrency that they divide, a class that spreads over them, and steps that choose them."""
+"""Functions on several workers: a concurrency that they divide, a class that spreads over them, and functions that choose them."""
 
 from __future__ import annotations
 
@@ -168,10 +168,12 @@ def test_a_task_outlives_the_classes_of_its_helpers(cluster: Cluster, capfd: pyt
     assert made == [(n, workers[0]) for n in range(1500)] and "repeats calls of Model" in capfd.readouterr().err
 
 
-def test_a_job_whose_pool_has_gone_says_what_it_needs(cluster: Cluster) -> None:
+@pytest.mark.parametrize("is_remote", [False, True])
+def test_a_job_whose_pool_has_gone_says_what_it_needs(cluster: Cluster, is_remote: bool) -> None:
     second = cluster.add("second", "--capability=pool:gpu")
     with cluster.connect(detach=True):
-        job = gm.from_list([600]).map(time.sleep, pool="gpu").write_text("out").job
+        rows = gm.from_list([600]).map(abs) if is_remote else gm.from_list([600])
+        job = rows.map(time.sleep, pool="gpu").write_text("out").job
     second.terminate()
 
     notice = "the job needs a worker with pool:gpu, and there is none"
@@ -199,3 +201,102 @@ def test_a_function_runs_on_the_workers_that_it_requires(cluster: Cluster) -> No
     assert numbers.collect() == list("012345678")
     with pytest.raises(TypeError, match="take words"):
         numbers.map(abs, require="two words")
+
+
+class Remote:
+    """Tells a service about each instance and each batch, and returns where it has run."""
+
+    def __init__(self, tell: Callable[[object], str]) -> None:
+        self.tell = tell
+        self.place = f"{worker()}/{os.environ.get('CUDA_VISIBLE_DEVICES')}"
+        tell(f"built {self.place}")
+
+    def __call__(self, batch: list[tuple[int, bytes]]) -> list[tuple[int, bytes]]:
+        self.tell(f"call {self.place} {batch[0][0]}")
+        return batch
+
+
+@pytest.mark.slow
+def test_large_batches_flow_to_the_gpus_of_another_worker_while_rows_are_prepared(cluster: Cluster) -> None:
+    heard: list[str] = []
+    is_called = threading.Event()
+
+    def answer(text: str) -> None:
+        heard.append(text)
+        if text.startswith("call"):
+            is_called.set()
+            time.sleep(0.1)
+        if text.startswith("prepared"):
+            is_called.wait(90)
+
+    tell = cluster.service(answer)
+
+    def prepare(number: int) -> tuple[int, bytes]:
+        if number == 23:
+            tell(f"prepared {worker()}")
+        return number, bytes([number]) * (3 << 20)
+
+    cluster.add("second", "--gpus=3,5", "--capability=reserved")
+    with cluster.connect():
+        rows = gm.from_list(range(24), parts=1).map(prepare)
+        made = rows.map_batches(Remote, args=[tell], size=2, num_gpus=1)
+        sums = made.map(lambda row: (row[0], row[1].count(row[0]), worker())).collect()
+
+    assert sums == [(number, 3 << 20, "node") for number in range(24)]
+    assert is_called.is_set() and heard.index("prepared node") > 1
+    assert sorted(text for text in heard if text.startswith("built")) == ["built second/3", "built second/5"]
+    assert sorted(int(text.split()[2]) for text in heard if text.startswith("call")) == list(range(0, 24, 2))
+
+
+@pytest.mark.slow
+def test_a_remote_function_fails_skips_and_crashes_as_a_local_one(cluster: Cluster) -> None:
+    def risky(batch: list[int]) -> list[int]:
+        if 5 in batch:
+            os._exit(3)
+        if 12 in batch:
+            raise KeyError("twelve")
+        return batch
+
+    class Broken:
+        def __init__(self) -> None:
+            raise OSError("no weights")
+
+        def __call__(self, number: int) -> int:
+            return number
+
+    cluster.add("second", "--capability=pool:gpu", "--capability=reserved")
+    rows = gm.from_list(range(20), parts=1).map(abs)
+    with cluster.connect():
+        kept = rows.map_batches(risky, size=4, pool="gpu", on_error="skip")
+        assert kept.collect() == [n for n in range(20) if n not in (5, 12)]
+        assert kept.skipped.map(lambda row: row["record"]).collect() == [5, 12]
+        with pytest.raises(KeyError, match="twelve"):
+            rows.filter(lambda n: n > 5).map_batches(risky, size=4, pool="gpu").count()
+        with pytest.raises(gm.JobError, match="crashed its interpreter"):
+            rows.map(lambda n: risky([n]), pool="gpu").count()
+        with pytest.raises(OSError, match="no weights"):
+            rows.map(Broken, pool="gpu").count()
+
+
+@pytest.mark.slow
+def test_a_lost_worker_of_a_model_repeats_only_its_calls_in_flight(cluster: Cluster) -> None:
+    workers = {name: cluster.add(name, "--capability=gpu", "--capability=reserved") for name in ("second", "third")}
+    calls: list[int] = []
+
+    def answer(text: str) -> None:
+        if text.startswith("call"):
+            _, place, number = text.split()
+            calls.append(int(number))
+            if len(calls) == 10:
+                workers[place.split("/")[0]].kill()
+            time.sleep(0.05)
+
+    with cluster.connect(checkpoint="saved"):
+        rows = gm.from_list(range(40), parts=1).map(lambda number: (number, b""))
+        made = rows.map_batches(Remote, args=[cluster.service(answer)], size=1, require="gpu", version="1")
+        assert made.keys().collect() == list(range(40))
+        first_run = len(calls)
+        assert made.keys().collect() == list(range(40))
+
+    # A worker holds three batches for each interpreter.
+    assert 40 < first_run <= 43 and len(calls) == first_run

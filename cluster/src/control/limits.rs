@@ -26,6 +26,8 @@ pub const FIGURES_LEVEL: u32 = 10;
 
 /// The lowest feature level at which the errors of a job keep their advice and their place as fields.
 pub const FIELDS_LEVEL: u32 = 11;
+/// From this level on, leaders find workers for remote functions.
+pub(crate) const REMOTES_LEVEL: u32 = 11;
 /// How long a submission key is remembered, in milliseconds. During this time, a submission with the same key returns
 /// the existing job.
 pub const KEY_MS: u64 = 24 * 60 * 60 * 1000;
@@ -49,6 +51,10 @@ pub(crate) const POOL_NAME_BYTES: usize = 32;
 pub(crate) const POOL_WORKERS: u32 = 10_000;
 /// Maximum idle timeout that a pool can set for its workers, in milliseconds.
 pub(crate) const POOL_IDLE_MS: u64 = 30 * 24 * 60 * 60 * 1000;
+/// Maximum number of remote functions that a poll lists as running on its worker, or as awaited there.
+pub(crate) const SERVICES: usize = 64;
+/// Maximum number of a job's remote functions.
+pub(crate) const REMOTES: usize = 16;
 /// Maximum number of capabilities that a worker has or a job requires.
 pub const CAPABILITIES: usize = 16;
 /// Maximum number of jobs that a drain command lists. The history of each listed job records that the worker is

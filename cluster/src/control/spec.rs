@@ -52,10 +52,18 @@ pub(crate) fn folders(spec: &JobSpec) -> impl Iterator<Item = &str> {
     optional.chain([&spec.output]).map(|folder| folder.trim_end_matches('/'))
 }
 
-/// The lists of required capabilities: first the job's, then one for each step that has its own.
+/// The lists of required capabilities: first the job's, then one for each step that has its own, and for each remote
+/// function.
 pub(super) fn requirements(spec: &JobSpec) -> impl Iterator<Item = &[String]> {
     let of_steps = spec.step_needs.iter().map(|needs| &needs.requires[..]).filter(|words| !words.is_empty());
-    std::iter::once(&spec.requires[..]).chain(of_steps)
+    let of_remotes = spec.remote_needs.iter().map(|needs| &needs.requires[..]);
+    std::iter::once(&spec.requires[..]).chain(of_steps).chain(of_remotes)
+}
+
+/// The capabilities that a remote function requires. `remote` counts from 1.
+pub(super) fn remote_requires(spec: &JobSpec, remote: u32) -> Option<&[String]> {
+    let index = (remote as usize).checked_sub(1)?;
+    Some(&spec.remote_needs.get(index)?.requires)
 }
 
 /// The description of a job's steps, if it has any.
@@ -69,6 +77,10 @@ pub fn level(spec: &JobSpec) -> u32 {
 }
 
 fn level_of_job(spec: &JobSpec) -> u32 {
+    if !spec.remote_needs.is_empty() {
+        return limits::REMOTES_LEVEL;
+    }
+
     let choices = spec.table.unwrap_or_default();
     if spec.allow_empty || choices.already_added.is_some() || choices.drop_deleted || choices.new_partitions {
         return limits::ACCIDENTS_LEVEL;
@@ -161,6 +173,7 @@ fn check_job(spec: &JobSpec, follows: bool) -> Decision<()> {
             requirements(spec).all(limits::are_capabilities),
             "a job can require at most 16 capabilities, of 1 to 64 bytes",
         ),
+        (spec.remote_needs.len() <= limits::REMOTES, "at most 16 functions can run on other workers than their tasks"),
         (limits::are_capabilities(&spec.secrets), "a job can name at most 16 secrets, of 1 to 64 bytes"),
         (spec.labels.len() <= limits::LABELS, "too many labels: at most 32"),
         (

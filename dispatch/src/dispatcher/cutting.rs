@@ -55,9 +55,10 @@ impl<P: Payload> Dispatcher<P> {
         }
 
         let capacity = self.capacity();
-        while let Some((lane, first)) = self.choose(now, &mut work) {
+        while let Some((lane, first)) = self.choose(now, self.may_go_ahead(interpreter), &mut work) {
             let Interpreter { calls, has_suspect, .. } = self.interpreters[&interpreter];
-            if calls >= capacity || has_suspect || (first.crashes.is_some() && calls > 0) {
+            let has_room = calls < capacity || self.may_go_ahead(interpreter);
+            if !has_room || has_suspect || (first.crashes.is_some() && calls > 0) {
                 break;
             }
             if self.settings.max_threads.is_some_and(|threads| calls >= threads) {
@@ -82,8 +83,22 @@ impl<P: Payload> Dispatcher<P> {
         total.unwrap_or(self.gates[&None].limit).div_ceil(self.max_interpreters.max(1))
     }
 
-    /// The oldest attempt that its gate admits.
-    fn choose(&self, now: Duration, work: &mut Work<P>) -> Option<(LaneId, &Attempt<P>)> {
+    /// Whether an interpreter that has one call may get the next already. It does not if another interpreter might
+    /// then run out of calls, or if a limit counts the calls in flight.
+    fn may_go_ahead(&self, interpreter: usize) -> bool {
+        let settings = &self.settings;
+        let is_limited = settings.concurrency.is_some() || settings.is_paced() || settings.max_failures.is_some();
+        if !settings.looks_ahead || !settings.is_batched || settings.is_concurrent || is_limited {
+            return false;
+        }
+
+        let Interpreter { calls, has_stumbled, .. } = self.interpreters[&interpreter];
+        let has_retries = self.lanes.values().any(|lane| lane.delayed_count() > 0);
+        calls == 1 && !has_stumbled && !has_retries && self.waiting_count() >= self.max_interpreters
+    }
+
+    /// The oldest attempt that its gate admits. One that goes ahead needs no slot.
+    fn choose(&self, now: Duration, is_ahead: bool, work: &mut Work<P>) -> Option<(LaneId, &Attempt<P>)> {
         let firsts = self.lanes.iter().filter_map(|(id, lane)| Some((*id, lane.allowed(FIRST).next()?)));
         let mut firsts = Vec::from_iter(firsts);
         firsts.sort_by_key(|(_, attempt)| attempt.position());
@@ -96,7 +111,7 @@ impl<P: Payload> Dispatcher<P> {
                 continue;
             }
             asked_gates.push(gate);
-            if !self.has_slot(lane) {
+            if !is_ahead && !self.has_slot(lane) {
                 continue;
             }
 
@@ -128,7 +143,9 @@ impl<P: Payload> Dispatcher<P> {
 
         let neighbours = self.lanes.iter().filter(|(other, _)| self.gate_id(**other) == self.gate_id(lane));
         let retries: usize = neighbours.map(|(_, lane)| lane.delayed_count()).sum();
-        gate.running + retries < limit
+        let ahead = self.interpreters.values().filter(|interpreter| interpreter.calls > 1).count();
+        let running = if self.settings.is_concurrent { gate.running } else { gate.running.saturating_sub(ahead) };
+        running + retries < limit
     }
 
     /// Removes the attempts of one call from a lane: those of consecutive items, from `first` on.
@@ -182,6 +199,7 @@ impl<P: Payload> Dispatcher<P> {
         let gate_id = self.gate_id(lane);
 
         let mut unstarted_cost = None;
+        let mut is_ahead = false;
         if let Some(interpreter) = number.and_then(|number| self.interpreters.get_mut(&number))
             && let Some(gate) = self.gates.get_mut(&gate_id)
             && let Some(first) = attempts.first()
@@ -195,6 +213,7 @@ impl<P: Payload> Dispatcher<P> {
             if self.settings.is_concurrent && interpreter.calls == 0 {
                 interpreter.silent_since = Some(now);
             }
+            is_ahead = interpreter.calls > 0 && !self.settings.is_concurrent;
             gate.running += 1;
             interpreter.calls += 1;
             interpreter.has_suspect = first.crashes.is_some();
@@ -213,7 +232,7 @@ impl<P: Payload> Dispatcher<P> {
 
         let needs_start = self.settings.timeout.is_some() && !self.settings.is_concurrent;
         let max_skips = u32::try_from(self.failures.spare() / self.max_interpreters.max(1) as u64).unwrap_or(u32::MAX);
-        Call { id, lane, is_timed: unstarted_cost.is_some() || needs_start, max_skips, attempts }
+        Call { id, lane, is_timed: unstarted_cost.is_some() || needs_start, is_ahead, max_skips, attempts }
     }
 }
 

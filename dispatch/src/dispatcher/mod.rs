@@ -55,6 +55,8 @@ struct Interpreter {
     /// Its paced calls that have not started. It gets no more until then, or they would all start together.
     unstarted: usize,
     has_suspect: bool,
+    /// Whether a call has not succeeded whole. It then gets no call ahead until it has ended all others.
+    has_stumbled: bool,
     /// Set while a time limit runs.
     silent_since: Option<Duration>,
     is_stuck: bool,

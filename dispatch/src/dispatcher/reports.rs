@@ -14,6 +14,9 @@ impl<P: Payload> Dispatcher<P> {
             let is_timed = self.settings.is_concurrent || matches!(report, Report::Started);
             interpreter.silent_since = if is_timed { Some(now) } else { None };
             interpreter.is_stuck |= matches!(report, Report::Stuck);
+
+            let is_unfinished = matches!(report, Report::Ended { .. }) && !call.attempts.is_empty();
+            interpreter.has_stumbled |= is_unfinished || matches!(report, Report::Failed { .. });
         }
 
         match report {
@@ -121,6 +124,7 @@ impl<P: Payload> Dispatcher<P> {
         if let Some(interpreter) = self.interpreters.get_mut(&number) {
             interpreter.calls -= 1;
             interpreter.has_suspect = false;
+            interpreter.has_stumbled &= interpreter.calls > 0;
         }
     }
 
@@ -156,7 +160,12 @@ impl<P: Payload> Dispatcher<P> {
         self.paused_until = self.paused_until.max(now.saturating_add(self.settings.pause(asked)));
 
         // A helper has halved a batch itself before it skips a row.
-        let is_one_row = !self.settings.is_batched || matches!(then, Failure::Skipped { .. });
+        let is_skipped = match then {
+            Failure::Skipped { .. } => true,
+            Failure::Crashed(_) => self.settings.skips,
+            Failure::Retry | Failure::Halves(..) | Failure::Fatal(_) => false,
+        };
+        let is_one_row = !self.settings.is_batched || is_skipped;
         let Some(mut attempt) = call.take_rows(if is_one_row { 1 } else { u32::MAX }) else { return };
         let lane = call.lane;
         if let Step::Join(_) = attempt.step {
@@ -178,6 +187,8 @@ impl<P: Payload> Dispatcher<P> {
                 self.skip(lane, attempt, outcome, &reason);
             }
             Failure::Fatal(error) => self.fail_task(lane, attempt, Outcome::Failed(error)),
+            Failure::Crashed(error) if is_skipped => self.finish(lane, attempt, Outcome::Crashed(error)),
+            Failure::Crashed(error) => self.fail_task(lane, attempt, Outcome::Crashed(error)),
         }
     }
 
@@ -216,7 +227,7 @@ impl<P: Payload> Dispatcher<P> {
             self.estimates.measure(call.made, seconds, call.result_bytes);
         }
 
-        let is_helper = call.interpreter.is_none();
+        let is_helper = call.interpreter.is_none() && !self.settings.is_remote;
         for mut attempt in call.attempts {
             self.discard_results(call.lane, &attempt);
             attempt.may_leave &= !is_helper;

@@ -59,6 +59,8 @@ pub(crate) struct Machine {
     /// The results of each halved batch that was saved.
     pub(crate) joined: Vec<Vec<String>>,
     interpreters: usize,
+    /// For each interpreter: when its last call ends, and whether all of that call succeeds.
+    last_calls: BTreeMap<usize, (Duration, bool)>,
     tasks: Vec<Task>,
     /// By time and order, each with its interpreter.
     events: BTreeMap<(Duration, usize), (usize, Event)>,
@@ -91,6 +93,7 @@ impl Machine {
             seen: Vec::new(),
             joined: Vec::new(),
             interpreters,
+            last_calls: BTreeMap::new(),
             tasks: Vec::new(),
             events: BTreeMap::new(),
             event_count: 0,
@@ -179,6 +182,18 @@ impl Machine {
     /// Makes the attempts of a call in turn, until one needs a decision.
     fn begin(&mut self, number: usize, call: &Call<String>) {
         let mut time = self.now;
+        if call.is_ahead {
+            let (end, has_succeeded) = self.last_calls[&number];
+            time = time.max(end);
+            if !has_succeeded {
+                return self.schedule(time, number, Event::Report(call.id, Report::Ended { seconds: 0.0 }));
+            }
+        }
+
+        // This stays if the function never returns.
+        self.last_calls.insert(number, (Duration::MAX, false));
+        let start = time;
+        let mut has_succeeded = true;
         let mut skips = 0;
         'attempts: for attempt in &call.attempts {
             let rows = rows_of(attempt);
@@ -200,6 +215,7 @@ impl Machine {
                 let is_skipped = matches!(report, Report::Failed { asked: 0.0, then: Failure::Skipped { .. } });
                 skips += u32::from(is_skipped);
                 let goes_on = matches!(report, Report::Done { .. }) || (is_skipped && skips <= call.max_skips);
+                has_succeeded &= matches!(report, Report::Done { .. });
                 self.schedule(time, number, Event::Report(call.id, report));
                 if !goes_on {
                     break 'attempts;
@@ -207,7 +223,8 @@ impl Machine {
             }
         }
 
-        let seconds = (time - self.now).as_secs_f64();
+        self.last_calls.insert(number, (time, has_succeeded));
+        let seconds = (time - start).as_secs_f64();
         self.schedule(time, number, Event::Report(call.id, Report::Ended { seconds }));
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gristmill_dispatch::{Dispatcher, Helpers, Item, Outcome, Part, Report, Settings, TooManyFailures};
+use gristmill_dispatch::{Dispatcher, Failure, Helpers, Item, Outcome, Part, Report, Settings, TooManyFailures};
 use gristmill_engine::job::sharing::Offers;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -117,10 +117,21 @@ proptest! {
         settings in settings(),
         interpreters in 1..4usize,
         batch_rows in 1..12usize,
+        looks_ahead: bool,
         rows in vec(row(0, true), 0..60),
     ) {
-        let settings = Settings { is_batched: true, skips: true, ..settings };
+        let settings = Settings { is_batched: true, skips: true, looks_ahead, ..settings };
         check(&settings, interpreters, batch_rows, &rows);
+    }
+
+    #[test]
+    fn batches_that_go_ahead_keep_their_order_and_their_attempts(retries in 0..3u32, rows in vec(row(4, false), 0..60)) {
+        let attempts = |looks_ahead| {
+            let settings = Settings { is_batched: true, retries, looks_ahead, ..Settings::default() };
+            let (machine, parts) = run(settings, 1, 3, rows.clone());
+            (Vec::from_iter(machine.seen.into_iter().map(|seen| seen.rows)), parts)
+        };
+        prop_assert_eq!(attempts(true), attempts(false));
     }
 
     #[test]
@@ -148,6 +159,41 @@ fn run(settings: Settings, interpreters: usize, item_rows: usize, rows: Vec<Row>
     machine.add_task(0..count, item_rows, None);
     let parts = machine.run().remove(0);
     (machine, parts)
+}
+
+#[test]
+fn a_model_does_not_wait_for_its_next_batch() {
+    let gaps = |looks_ahead| {
+        let settings = Settings { is_batched: true, looks_ahead, ..Settings::default() };
+        let mut machine = Machine::new(settings, 1, vec![Row { millis: 100, ..Row::default() }; 20]);
+        machine.delays = vec![Duration::from_millis(30)];
+        machine.add_task(0..20, 1, None);
+        machine.run();
+        machine.seen.windows(2).filter(|calls| calls[0].end < calls[1].start).count()
+    };
+
+    // A task submits its second batch only once the first has shown the size of a result.
+    assert_eq!([gaps(false), gaps(true)], [19, 1]);
+}
+
+#[test]
+fn a_remote_call_is_offered_until_a_helper_makes_it() {
+    let offers = Offers::default();
+    let mut dispatcher = Dispatcher::new(Settings { is_remote: true, ..Settings::default() }, 1);
+    let lane = dispatcher.open(None, Duration::ZERO);
+    dispatcher.submit(lane, Item { argument: "row".into(), rows: 1, is_saved: false });
+    let mut helpers = Helpers::new(&offers, lane);
+
+    for report in [Report::Started, Report::Failed { asked: 0.0, then: Failure::Crashed("crash".into()) }] {
+        offer(&mut helpers, &mut dispatcher);
+        let (ticket, _) = offers.take(usize::MAX).unwrap();
+        offers.finish(ticket, Some(Vec::new()));
+
+        let call = helpers.take_returned().remove(0).call;
+        dispatcher.report(call, report, Duration::ZERO);
+        dispatcher.report(call, Report::Ended { seconds: 0.0 }, Duration::ZERO);
+    }
+    assert_eq!(outcomes(&mut dispatcher, lane), [Outcome::Crashed("crash".into())]);
 }
 
 #[test]

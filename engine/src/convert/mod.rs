@@ -294,6 +294,10 @@ impl Job for Converted {
         self.inner.notes()
     }
 
+    fn remote_requires(&self) -> Vec<Vec<String>> {
+        self.inner.remote_requires()
+    }
+
     fn output_format(&self) -> Option<OutputFormat> {
         Some(self.format)
     }

@@ -142,6 +142,12 @@ pub trait Job: Send + Sync {
         None
     }
 
+    /// The capabilities that each of its [remote functions](sharing::Remote) requires.
+    fn remote_requires(&self) -> Vec<Vec<String>> {
+        let remotes = self.tasks().and_then(Tasks::sharing).map(sharing::Sharing::remotes);
+        remotes.unwrap_or_default().iter().map(|remote| remote.requires.clone()).collect()
+    }
+
     /// Whether the job writes no files besides its parts. Only such a job can write to [`Target::Memory`].
     fn writes_only_parts(&self) -> bool {
         false

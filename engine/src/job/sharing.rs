@@ -3,13 +3,16 @@
 //! An attempt whose code is slow [offers](Offers) pieces of its records. Helpers compute them, and the attempt takes
 //! the results in order. If no helper takes a piece, the attempt computes it itself, so no attempt waits for one.
 //! Only the user code knows what a piece holds, and when to offer one.
+//!
+//! A [`Remote`] function is different: only workers with its capabilities may compute its pieces, so attempts wait.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
+use crate::error::Error;
 use crate::report::Context;
 use crate::sync::lock;
 
@@ -26,8 +29,31 @@ pub trait Sharing: Sync {
     fn prepare_helper(&self, folder: &Path, context: &Context<'_>) -> bool;
 
     /// Computes a piece. Returns an empty result if the code fails; the attempt then runs the piece itself, and so gets
-    /// the error.
+    /// the error. For a remote function, the result has the error.
     fn compute(&self, piece: &[u8], context: &Context<'_>) -> Vec<u8>;
+
+    /// The job's remote functions. The list is the same in each process and each pass.
+    fn remotes(&self) -> &[Remote] {
+        &[]
+    }
+
+    /// Like [`Sharing::prepare_helper`], for the remote function with this index, on a worker with this many `slots`.
+    /// Returns how many pieces the worker should hold at once.
+    ///
+    /// # Errors
+    /// Fails if this worker cannot run the job's code.
+    fn prepare_remote(&self, _index: usize, slots: usize, _: &Path, _: &Context<'_>) -> Result<usize, Error> {
+        Ok(slots)
+    }
+}
+
+/// A function that runs on other workers than the tasks that call it.
+#[derive(Default)]
+pub struct Remote {
+    /// The capabilities of its workers.
+    pub requires: Vec<String>,
+    /// Its calls from the attempts in this process.
+    pub offers: Offers,
 }
 
 /// The queue through which attempts hand pieces of work to helpers. A ticket identifies each piece.
@@ -42,86 +68,82 @@ struct State {
     last_ticket: u64,
     waiting: BTreeMap<u64, Arc<[u8]>>,
     taken: BTreeMap<u64, Arc<[u8]>>,
-    done: BTreeMap<u64, Vec<u8>>,
+    done: BTreeMap<u64, Status>,
+    /// How often each piece has come back from a helper without a result.
+    losses: BTreeMap<u64, u32>,
     helpers: usize,
     is_wanted: bool,
 }
 
-/// What an attempt should do about its pieces.
+/// What has become of a piece.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Next {
-    /// The result of the oldest outstanding piece of input. The attempt should write it to its output.
-    Result(Vec<u8>),
-    /// The attempt must compute a piece itself. The number is the index that the piece's ticket had in `tickets`.
-    Own(usize),
-    /// There is nothing to do yet. The attempt can offer more pieces, or call `next` again.
-    Nothing,
+pub enum Status {
+    /// It waits for a helper, or a helper has it.
+    Open {
+        /// Whether a helper has it.
+        is_taken: bool,
+        /// The number of helpers that have taken it and returned nothing.
+        losses: u32,
+    },
+    /// A helper has returned this result.
+    Done(Vec<u8>),
+    /// A helper cannot run the job's code, for this reason.
+    Refused(String),
 }
 
-/// Methods for attempts. An attempt's tickets are in the order of its input.
+/// Methods for attempts.
 impl Offers {
-    /// Offers a piece, and appends its ticket to `tickets`.
-    pub fn offer(&self, piece: Arc<[u8]>, tickets: &mut VecDeque<u64>) {
+    /// Offers a piece, and returns its ticket.
+    pub fn offer(&self, piece: Arc<[u8]>) -> u64 {
         let state = &mut *lock(&self.state);
         state.last_ticket += 1;
         state.waiting.insert(state.last_ticket, piece);
-        tickets.push_back(state.last_ticket);
         self.changed.notify_all();
+        state.last_ticket
     }
 
-    /// Takes the result of the oldest piece if it is ready. Otherwise takes back a piece, if at least `min_waiting`
-    /// pieces are waiting for helpers. If `min_waiting` is 0, blocks briefly until either is possible. Also returns the
-    /// number of helpers, and the number of pieces that are still waiting.
-    pub fn next(&self, tickets: &mut VecDeque<u64>, min_waiting: usize) -> (Next, usize, usize) {
-        let mut state = lock(&self.state);
+    /// Asks for more helpers, and returns the number that there are.
+    pub fn want_helpers(&self) -> usize {
+        let state = &mut *lock(&self.state);
         state.is_wanted = true;
-        if min_waiting == 0 {
-            let must_wait = |state: &mut State| {
-                let is_done = tickets.front().is_none_or(|oldest| state.done.contains_key(oldest));
-                if is_done {
-                    return false;
-                }
-                let can_take_back = tickets.iter().any(|ticket| state.waiting.contains_key(ticket));
-                !can_take_back
-            };
-            let woken = self.changed.wait_timeout_while(state, POLL_INTERVAL, must_wait);
-            (state, _) = woken.unwrap_or_else(PoisonError::into_inner);
+        state.helpers
+    }
+
+    /// A piece is forgotten once this has returned anything but [`Status::Open`].
+    pub fn take_status(&self, ticket: u64) -> Status {
+        let state = &mut *lock(&self.state);
+        if let Some(status) = state.done.remove(&ticket) {
+            state.losses.remove(&ticket);
+            return status;
         }
 
-        let waiting = tickets.iter().filter(|ticket| state.waiting.contains_key(ticket)).count();
-        let oldest_result = tickets.front().and_then(|oldest| state.done.remove(oldest));
-        if let Some(result) = oldest_result {
-            tickets.pop_front();
-            return (Next::Result(result), state.helpers, waiting);
-        }
+        let losses = state.losses.get(&ticket).copied().unwrap_or(0);
+        Status::Open { is_taken: state.taken.contains_key(&ticket), losses }
+    }
 
-        if waiting < min_waiting {
-            return (Next::Nothing, state.helpers, waiting);
-        }
-
-        match tickets.iter().position(|ticket| state.waiting.contains_key(ticket)) {
-            Some(position) => {
-                state.waiting.remove(&tickets[position]);
-                tickets.remove(position);
-                (Next::Own(position), state.helpers, waiting - 1)
-            }
-            None => (Next::Nothing, state.helpers, waiting),
-        }
+    /// Waits briefly while a helper has the piece.
+    pub fn wait(&self, ticket: u64) {
+        let is_taken = |state: &mut State| state.taken.contains_key(&ticket);
+        drop(self.changed.wait_timeout_while(lock(&self.state), POLL_INTERVAL, is_taken));
     }
 
     /// Takes a piece back, unless a helper has taken it.
     pub fn take_back(&self, ticket: u64) -> bool {
-        lock(&self.state).waiting.remove(&ticket).is_some()
+        let state = &mut *lock(&self.state);
+        let is_back = state.waiting.remove(&ticket).is_some();
+        if is_back {
+            state.losses.remove(&ticket);
+        }
+        is_back
     }
 
-    /// Discards the pieces and results of an attempt that has ended.
-    pub fn withdraw(&self, tickets: &VecDeque<u64>) {
-        let State { waiting, taken, done, .. } = &mut *lock(&self.state);
-        for ticket in tickets {
-            waiting.remove(ticket);
-            taken.remove(ticket);
-            done.remove(ticket);
-        }
+    /// Discards a piece or its result, because its attempt has ended.
+    pub fn withdraw(&self, ticket: u64) {
+        let State { waiting, taken, done, losses, .. } = &mut *lock(&self.state);
+        waiting.remove(&ticket);
+        taken.remove(&ticket);
+        done.remove(&ticket);
+        losses.remove(&ticket);
     }
 }
 
@@ -130,6 +152,11 @@ impl Offers {
     /// Whether an attempt has asked for helpers since the last call.
     pub fn take_wanted(&self) -> bool {
         std::mem::take(&mut lock(&self.state).is_wanted)
+    }
+
+    /// Whether a piece waits for a helper.
+    pub fn has_backlog(&self) -> bool {
+        !lock(&self.state).waiting.is_empty()
     }
 
     /// Sets the number of helpers. Attempts use it to decide whether to offer pieces, and how many.
@@ -154,10 +181,20 @@ impl Offers {
         let state = &mut *lock(&self.state);
         if let Some(piece) = state.taken.remove(&ticket) {
             if let Some(result) = result {
-                state.done.insert(ticket, result);
+                state.done.insert(ticket, Status::Done(result));
             } else {
                 state.waiting.insert(ticket, piece);
+                *state.losses.entry(ticket).or_default() += 1;
             }
+        }
+        self.changed.notify_all();
+    }
+
+    /// Ends the work on a piece, because its helper cannot run the job's code.
+    pub fn refuse(&self, ticket: u64, reason: String) {
+        let state = &mut *lock(&self.state);
+        if state.taken.remove(&ticket).is_some() {
+            state.done.insert(ticket, Status::Refused(reason));
         }
         self.changed.notify_all();
     }
@@ -223,22 +260,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_attempt_gets_results_in_order_and_takes_back_what_nobody_has() {
-        let (offers, mut tickets) = (Offers::default(), VecDeque::new());
-        offers.set_helpers(2);
-        [&b"a"[..], b"b", b"large", b"d"].into_iter().for_each(|piece| offers.offer(piece.into(), &mut tickets));
-        let [a, b, d] = [(); 3].map(|()| offers.take(1).unwrap().0);
-        offers.finish(b, Some(b"B".into()));
-        assert_eq!(offers.next(&mut tickets, 2), (Next::Nothing, 2, 1));
-        assert_eq!(offers.next(&mut tickets, 1), (Next::Own(2), 2, 0));
+    fn an_attempt_learns_what_has_become_of_each_piece() {
+        let offers = Offers::default();
+        let [a, b, large, d, e] = [&b"a"[..], b"b", b"large", b"d", b"e"].map(|piece| offers.offer(piece.into()));
+        assert_eq!([(); 4].map(|()| offers.take(1).unwrap().0), [a, b, d, e]);
+        assert!(offers.take_back(large) && !offers.take_back(a) && !offers.has_backlog());
+
         offers.finish(a, None);
-        assert_eq!(offers.next(&mut tickets, 0).0, Next::Own(0));
         offers.finish(a, Some(b"late".into()));
-        assert_eq!(offers.next(&mut tickets, 0).0, Next::Result(b"B".into()));
-        assert_eq!(offers.next(&mut tickets, 0).0, Next::Nothing);
-        offers.withdraw(&tickets);
+        offers.finish(b, Some(b"B".into()));
+        offers.refuse(e, "no sandbox".into());
+        assert_eq!(offers.take_status(a), Status::Open { is_taken: false, losses: 1 });
+        assert_eq!(offers.take_status(b), Status::Done(b"B".into()));
+        assert_eq!(offers.take_status(d), Status::Open { is_taken: true, losses: 0 });
+        assert_eq!(offers.take_status(e), Status::Refused("no sandbox".into()));
+
+        offers.withdraw(a);
+        offers.withdraw(d);
         offers.finish(d, Some(b"D".into()));
         let state = lock(&offers.state);
-        assert!(state.waiting.is_empty() && state.taken.is_empty() && state.done.is_empty());
+        assert!(state.waiting.is_empty() && state.taken.is_empty() && state.done.is_empty() && state.losses.is_empty());
     }
 }

@@ -5,6 +5,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +19,10 @@ const MAX_DETAILS: usize = 3;
 const MAX_NAME: usize = 120;
 /// Maximum bytes of the example of an error.
 const MAX_EXAMPLE: usize = 200;
+/// A function's waits are shown once they and its work add up to this many milliseconds.
+const MIN_SHOWN_MS: u64 = 2_000;
+/// A function is the bottleneck if it is busy for at least this percentage of its time.
+const BOTTLENECK_PERCENT: u64 = 80;
 
 /// The figures of all functions, in the order in which records pass them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,9 +48,26 @@ pub struct Function {
     pub retried: u64,
     pub failed: u64,
     pub busy_ms: u64,
+    pub starved_ms: u64,
+    pub blocked_ms: u64,
+    pub is_dedicated: bool,
     pub duration_ms: u64,
     pub lines: Vec<Detail>,
     pub errors: Vec<Detail>,
+}
+
+/// How a function has spent its time, in percent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Shares {
+    busy: u64,
+    starved: u64,
+    blocked: u64,
+}
+
+impl fmt::Display for Shares {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "busy {} %, starved {} %, blocked {} %", self.busy, self.starved, self.blocked)
+    }
 }
 
 /// A source line with its milliseconds, or a kind of error with its number of calls.
@@ -97,14 +119,38 @@ impl Figures {
         self
     }
 
-    /// A line about each function of the user, followed by one about its commonest error.
+    /// A line about each function of the user, followed by lines about its waits and its commonest error. The last
+    /// line names the bottleneck.
     pub fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
         for function in self.0.iter().filter(|function| function.has_counts()) {
             lines.push(function.summary());
+            lines.extend(function.shares().map(|shares| format!("  {shares}")));
             lines.extend(function.commonest_error().map(|error| format!("  {error}")));
         }
+        lines.extend(self.bottleneck());
         lines
+    }
+
+    /// Says what the other functions wait for, and what to raise. `None` if nothing stands out.
+    pub fn bottleneck(&self) -> Option<String> {
+        let measured = || self.0.iter().filter_map(|function| Some((function, function.shares()?)));
+        let (_, first) = measured().next()?;
+        let (busiest, shares) = measured().max_by_key(|(function, shares)| (shares.busy, function.is_dedicated))?;
+
+        // A function in a task is busy whenever the task is, so a dedicated one that never waits goes first.
+        let is_saturated =
+            |(function, shares): &(&Function, Shares)| function.is_dedicated && shares.busy >= BOTTLENECK_PERCENT;
+        if let Some((function, _)) = measured().filter(is_saturated).max_by_key(|(_, shares)| shares.busy) {
+            return Some(format!("the bottleneck is {}; give it more interpreters, GPUs or workers", function.name));
+        }
+        if shares.busy >= BOTTLENECK_PERCENT {
+            return Some(format!("the bottleneck is {}; give the job more threads or workers", busiest.name));
+        }
+        if first.starved >= BOTTLENECK_PERCENT {
+            return Some("the functions wait for their input; give the job more threads or workers".into());
+        }
+        None
     }
 
     fn add_function(&mut self, mut added: Function) {
@@ -159,6 +205,22 @@ impl Function {
         if rate < 10.0 { format!("{rate:.2}/s") } else { format!("{}/s", grouped(rate as u64)) }
     }
 
+    /// `None` if its waits are not measured, or it has hardly run.
+    pub fn shares(&self) -> Option<Shares> {
+        let waited_ms = self.starved_ms.saturating_add(self.blocked_ms);
+        let total_ms = self.busy_ms.saturating_add(waited_ms);
+        if waited_ms == 0 || total_ms < MIN_SHOWN_MS {
+            return None;
+        }
+
+        let percent = |ms: u64| (100.0 * ms as f64 / total_ms as f64).round() as u64;
+        Some(Shares {
+            busy: percent(self.busy_ms),
+            starved: percent(self.starved_ms),
+            blocked: percent(self.blocked_ms),
+        })
+    }
+
     /// How many of its calls have failed, and an example of the commonest error. `None` if none has failed.
     pub fn commonest_error(&self) -> Option<String> {
         let Detail { example, amount, .. } = self.errors.first()?;
@@ -201,12 +263,15 @@ impl Function {
             (&mut self.retried, other.retried),
             (&mut self.failed, other.failed),
             (&mut self.busy_ms, other.busy_ms),
+            (&mut self.starved_ms, other.starved_ms),
+            (&mut self.blocked_ms, other.blocked_ms),
             (&mut self.duration_ms, other.duration_ms),
         ];
         for (sum, added) in sums {
             *sum = sum.saturating_add(added);
         }
 
+        self.is_dedicated |= other.is_dedicated;
         add_details(&mut self.lines, other.lines);
         add_details(&mut self.errors, other.errors);
     }
@@ -262,6 +327,36 @@ mod tests {
             "  301 of 1,260 calls failed, 300 like this: 429 [2J",
         ];
         assert_eq!(sum.during(2_000).lines(), expected);
+    }
+
+    #[test]
+    fn the_bottleneck_is_the_function_that_does_not_wait() {
+        let advice = |decode: [u64; 3], model: [u64; 3]| {
+            let function = |name: &str, position, [busy_ms, starved_ms, blocked_ms]: [u64; 3]| Function {
+                name: name.into(),
+                step: 1,
+                position,
+                busy_ms,
+                starved_ms,
+                blocked_ms,
+                is_dedicated: name == "model",
+                ..Function::default()
+            };
+            Figures::from(vec![function("decode", 1, decode), function("model", 2, model)]).lines()
+        };
+
+        let expected = [
+            "decode: 0 in, 0 out",
+            "  busy 30 %, starved 0 %, blocked 70 %",
+            "model: 0 in, 0 out",
+            "  busy 98 %, starved 2 %, blocked 0 %",
+            "the bottleneck is model; give it more interpreters, GPUs or workers",
+        ];
+        assert_eq!(advice([3_000, 0, 7_000], [9_800, 200, 0]), expected);
+        assert!(advice([9_900, 100, 0], [2_000, 8_000, 0])[4].starts_with("the bottleneck is decode; give the job"));
+        assert!(advice([900, 9_100, 0], [2_000, 8_000, 0])[4].starts_with("the functions wait for their input"));
+        assert_eq!(advice([5_000, 0, 5_000], [5_000, 5_000, 0]).len(), 4);
+        assert_eq!(advice([300, 0, 700], [980, 20, 0]).len(), 2);
     }
 
     #[test]

@@ -101,6 +101,7 @@ mod tests {
             max_running_tasks: 0,
             concurrency: 0,
             step_needs: Vec::new(),
+            remote_needs: Vec::new(),
             append: false,
             replace_partitions: false,
             only_new: Vec::new(),

@@ -906,6 +906,39 @@ pub struct Poll {
     /// For people. No decision depends on it.
     #[prost(message, optional, tag = "11")]
     pub load: ::core::option::Option<super::super::v1::WorkerLoad>,
+    /// The remote functions of which calls wait on this worker. At most 64.
+    #[prost(message, repeated, tag = "12")]
+    pub backlogs: ::prost::alloc::vec::Vec<RemoteBacklog>,
+    /// The remote functions that this worker runs. At most 64.
+    #[prost(message, repeated, tag = "13")]
+    pub services: ::prost::alloc::vec::Vec<RemoteService>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoteBacklog {
+    #[prost(uint64, tag = "1")]
+    pub job: u64,
+    /// The function's place in the job's `remote_needs`, from 1.
+    #[prost(uint32, tag = "2")]
+    pub remote: u32,
+    /// The job's attempts on this worker.
+    #[prost(uint32, tag = "3")]
+    pub attempts: u32,
+    /// The leader should send HelpCalls now. Not every poll says so, because these calls cause polls.
+    #[prost(bool, tag = "4")]
+    pub asks: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoteService {
+    #[prost(uint64, tag = "1")]
+    pub job: u64,
+    #[prost(uint32, tag = "2")]
+    pub remote: u32,
+    /// The worker has built the function.
+    #[prost(bool, tag = "3")]
+    pub is_ready: bool,
+    /// The addresses of workers with a backlog that it has lately failed to reach.
+    #[prost(string, repeated, tag = "4")]
+    pub unreachable: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Running {
@@ -1183,6 +1216,9 @@ pub struct HelpCall {
     /// As in an Assignment.
     #[prost(string, tag = "5")]
     pub principal: ::prost::alloc::string::String,
+    /// As in a RemoteBacklog. 0: idle slots may help.
+    #[prost(uint32, tag = "6")]
+    pub remote: u32,
 }
 /// An attempt to start.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2489,9 +2525,21 @@ pub struct HelpRequest {
     /// The helper's last piece. 0: none.
     #[prost(uint64, tag = "6")]
     pub ticket: u64,
-    /// The result of that piece, unless it still computes. Empty: it has failed.
+    /// The result of that piece from `offset` on, unless it still computes. Empty: it has failed.
     #[prost(bytes = "bytes", tag = "7")]
     pub result: ::prost::bytes::Bytes,
+    /// As in a HelpCall.
+    #[prost(uint32, tag = "8")]
+    pub remote: u32,
+    /// The bytes of the piece that it has downloaded, or of the result that it has uploaded.
+    #[prost(uint64, tag = "9")]
+    pub offset: u64,
+    /// In place of a result: why it cannot run the job's code.
+    #[prost(string, tag = "10")]
+    pub refusal: ::prost::alloc::string::String,
+    /// If no piece waits, the answer comes at once, because the helper has other workers to ask.
+    #[prost(bool, tag = "11")]
+    pub is_hurried: bool,
 }
 /// Nested message and enum types in `HelpRequest`.
 pub mod help_request {
@@ -2513,8 +2561,12 @@ pub mod help_request {
         Asks = 1,
         /// It still computes its piece.
         Computes = 2,
-        /// A task needs its slot.
+        /// It wants no further piece now.
         Leaves = 3,
+        /// It wants the next bytes of its piece.
+        Downloads = 4,
+        /// More bytes of the result will follow.
+        Uploads = 5,
     }
     impl State {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -2527,6 +2579,8 @@ pub mod help_request {
                 Self::Asks => "STATE_ASKS",
                 Self::Computes => "STATE_COMPUTES",
                 Self::Leaves => "STATE_LEAVES",
+                Self::Downloads => "STATE_DOWNLOADS",
+                Self::Uploads => "STATE_UPLOADS",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2536,6 +2590,8 @@ pub mod help_request {
                 "STATE_ASKS" => Some(Self::Asks),
                 "STATE_COMPUTES" => Some(Self::Computes),
                 "STATE_LEAVES" => Some(Self::Leaves),
+                "STATE_DOWNLOADS" => Some(Self::Downloads),
+                "STATE_UPLOADS" => Some(Self::Uploads),
                 _ => None,
             }
         }
@@ -2547,8 +2603,12 @@ pub struct Piece {
     /// 0: there is none now.
     #[prost(uint64, tag = "1")]
     pub ticket: u64,
+    /// As many bytes as fit into a message.
     #[prost(bytes = "bytes", tag = "2")]
     pub content: ::prost::bytes::Bytes,
+    /// The bytes of the whole piece.
+    #[prost(uint64, tag = "3")]
+    pub len: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FetchRequest {

@@ -3621,6 +3621,16 @@ pub struct JobSpec {
     /// function failed. Otherwise such a job fails, and its output stays as it is.
     #[prost(bool, tag = "30")]
     pub allow_empty: bool,
+    /// Set by the masters: the functions of the app that run on other workers than its tasks. At most 16.
+    #[prost(message, repeated, tag = "31")]
+    pub remote_needs: ::prost::alloc::vec::Vec<RemoteNeeds>,
+}
+/// What the workers of a remote function need.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoteNeeds {
+    /// Capabilities, as in JobSpec.
+    #[prost(string, repeated, tag = "1")]
+    pub requires: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The answers of a job to the questions of its table. A question without an answer fails the job, and changes nothing.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3998,6 +4008,15 @@ pub struct FunctionFigures {
     /// The commonest kinds of errors, each with its number of calls. At most 3.
     #[prost(message, repeated, tag = "13")]
     pub errors: ::prost::alloc::vec::Vec<FigureDetail>,
+    /// Time for which it has waited for rows, and for what follows it, in milliseconds. These are measured only in steps
+    /// in which a function has dedicated interpreters.
+    #[prost(uint64, tag = "14")]
+    pub starved_ms: u64,
+    #[prost(uint64, tag = "15")]
+    pub blocked_ms: u64,
+    /// Whether it runs in dedicated interpreters.
+    #[prost(bool, tag = "16")]
+    pub is_dedicated: bool,
 }
 /// A source line or a kind of error, with its share of a figure.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

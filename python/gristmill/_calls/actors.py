@@ -17,6 +17,7 @@ from gristmill._calls.messages import Message
 from gristmill._calls.outcomes import Item, Outcome, merge_remarks, outcome_of
 from gristmill._calls.runs import Run
 from gristmill._calls.saved import SavedCalls
+from gristmill._calls.waits import Waits
 from gristmill._calls.watch import Watched
 from gristmill._calls.window import Pending, Window
 from gristmill._codec.batches import Empty
@@ -49,6 +50,8 @@ class ActorConfig(NamedTuple):
     watched: Watched
     # The instances that tasks call in this interpreter.
     own_instances: Instances
+    # The numbers of the functions whose actors are on other workers.
+    remote: Sequence[int]
 
 
 class TooManyFailures(UserError):
@@ -101,6 +104,7 @@ class Actors(Window):
         # Like `records_added`, but a batch counts as its length.
         self.rows_added = 0
         self.piece_started = 0.0
+        self.waits = Waits()
 
         is_single = function.method in FLAT or function.skips
         self.may_use_runs = not (is_single or saved_calls or actor_config.seeds or task.limit)
@@ -220,7 +224,7 @@ class Actors(Window):
 
         ask = functools.partial(self.lane.ask, items, needed, reused)
         if self.actor_config.local_actors is None:
-            return ask()
+            return self.waits.for_calls(ask) if needed else ask()
         return self.local_actor.exchange(ask, waits=needed > 0)
 
     @functools.cached_property
@@ -238,7 +242,7 @@ class Actors(Window):
 
     def take_notice(self, message: Message) -> None:
         if message.topic is Topic.REMARKS:
-            merge_remarks(message)
+            self.waits.idle_seconds += merge_remarks(message).idle_seconds
             return
         if message.topic is Topic.BROKEN:
             raise Forwarded(json.loads(bytes(message.first)))
@@ -254,7 +258,7 @@ class Actors(Window):
 
     def pass_on(self) -> None:
         self.records_in_window -= self.pending[0].record_count
-        super().pass_on()
+        self.waits.for_later_links(super().pass_on)
 
     def computed(self, pending: Pending, item: Item) -> Iterator[Record]:
         run = pending.runs.get(id(item))

@@ -272,18 +272,21 @@ class Attempts:
     def price(self, record: Record) -> float:
         return self.function.cost_of(record)
 
-    def attempt(self, record: Record) -> Records:
+    def attempt(self, record: Record, argument: object = None) -> Records:
+        """`argument` is a batch in the function's format, if it has been converted already."""
         if not self.function.timeout:
-            return self.called(record)
+            return self.called(record, argument)
         try:
             with alarm(self.function.timeout):
-                return self.called(record)
+                return self.called(record, argument)
         except Expired as expired:
             raise timed_out(self.function).with_traceback(expired.__traceback__) from None
 
-    def called(self, record: Record) -> Records:
+    def called(self, record: Record, argument: object = None) -> Records:
         function = self.call
-        returned = function(self.function.argument_of(record))
+        if argument is None:
+            argument = self.function.argument_of(record)
+        returned = function(argument)
         if type(returned) not in READY:
             returned = awaited(returned, self.is_flat)
 

@@ -16,7 +16,7 @@ from gristmill._calls import opened, tables
 from gristmill._calls.actor import Actor
 from gristmill._calls.attempts import Attempts, react_to, skip_of
 from gristmill._calls.copies import Changes, packed, unpacked
-from gristmill._calls.function import halves
+from gristmill._calls.function import Function, halves
 from gristmill._calls.messages import Attempt, Message, Step
 from gristmill._calls.outcomes import (
     CHANGES_SHARED_OBJECT,
@@ -49,6 +49,13 @@ RETURNED = Message(Topic.RETURNED)
 CONTEXTS = ["", tables.FILE, tables.POSITION]
 
 
+class Prepared(NamedTuple):
+    """The batch of an attempt, and the same in the format that the function takes."""
+
+    record: Record
+    argument: object
+
+
 class Begun(NamedTuple):
     """An attempt, with what its function gets."""
 
@@ -57,6 +64,7 @@ class Begun(NamedTuple):
     record: Record
     scope: Scope
     changes: Changes | None
+    prepared: Prepared | None
 
 
 def rows_of(attempt: Attempt, item: Item) -> Record:
@@ -67,15 +75,26 @@ def rows_of(attempt: Attempt, item: Item) -> Record:
     return record[attempt.offset : attempt.offset + attempt.rows]
 
 
-def begin(attempt: Attempt, scope: Scope) -> Begun:
+def prepare(attempt: Attempt, function: Function) -> Prepared | None:
+    """None after an error, which the attempt itself will meet and report."""
+    if attempt.step != Step.CALL:
+        return None
+    try:
+        record = rows_of(attempt, item_of(attempt.payload))
+        return Prepared(record, function.argument_of(record))
+    except Exception:
+        return None
+
+
+def begin(attempt: Attempt, scope: Scope, prepared: Prepared | None = None) -> Begun:
     item = item_of(attempt.payload)
     if attempt.rows != item.rows:
         item = item._replace(key=b"", shared=())
 
-    record = rows_of(attempt, item)
+    record = prepared.record if prepared else rows_of(attempt, item)
     scope.file = item.file
     changes = Changes(record, item.shared) if item.shared else None
-    return Begun(attempt, item, record, scope, changes)
+    return Begun(attempt, item, record, scope, changes, prepared)
 
 
 class Callee:
@@ -90,6 +109,10 @@ class Callee:
             actor.function, lambda: actor.call, actor.results_of, Scope(None), may_restart=False
         )
         self.finished_attempts = 0
+        # Whether all attempts of the last call in turn have succeeded.
+        self.has_succeeded = True
+        # For how long this actor has waited for its call, until that is reported.
+        self.idle_seconds = 0.0
         # The state of the seeded generators before the current call.
         self.seeded_state: list[bytes] | None = None
 
@@ -111,15 +134,29 @@ class Callee:
     def flush(self) -> None:
         """Raises if the function has kept state, because its results must not be used then."""
         self.actor.watch.check(is_final=True)
-        data = b"".join([take_remarks().packed(self.first_call), *self.unsent])
+        remarks = take_remarks(idle_seconds=self.idle_seconds)
+        data = b"".join([remarks.packed(self.first_call), *self.unsent])
+        self.idle_seconds = 0.0
         self.unsent = []
         self.unsent_bytes = 0
         self.send(data)
 
     # Calls in turn.
 
-    def call_in_turn(self, attempts: list[Attempt]) -> Iterator[None]:
-        """Makes the attempts of one call. It yields whenever it has sent large results."""
+    def call_in_turn(
+        self, attempts: list[Attempt], prepared: Prepared | None = None
+    ) -> Iterator[None]:
+        """Makes the attempts of one call. It yields whenever it has sent large results.
+
+        `prepared` is for the first attempt.
+        """
+        call = attempts[0].call
+        if attempts[0].is_ahead and not self.has_succeeded:
+            self.post(call, Message(Topic.ENDED))
+            self.flush()
+            return
+
+        self.has_succeeded = True
         started = perf_counter()
         due = started + REPORT_SECONDS
         skips = 0
@@ -131,13 +168,15 @@ class Callee:
                 self.flush()
                 due = perf_counter() + REPORT_SECONDS
 
-            for message in self.make(attempt):
+            for message in self.make(attempt, prepared):
                 self.post(attempt.call, message)
                 if message.topic is Topic.MORE:
                     self.flush()
                     yield
 
+            prepared = None
             self.finished_attempts += 1
+            self.has_succeeded = self.has_succeeded and message.topic is Topic.DONE
             if message.topic is Topic.SKIPPED:
                 skips += 1
                 has_asked_to_wait = message.number > 0
@@ -146,10 +185,10 @@ class Callee:
             elif message.topic is not Topic.DONE:
                 break
 
-        self.post(attempts[0].call, Message(Topic.ENDED, number=perf_counter() - started))
+        self.post(call, Message(Topic.ENDED, number=perf_counter() - started))
         self.flush()
 
-    def make(self, attempt: Attempt) -> Iterator[Message]:
+    def make(self, attempt: Attempt, prepared: Prepared | None) -> Iterator[Message]:
         try:
             if attempt.step != Step.CALL:
                 yield self.take_other_step(attempt)
@@ -157,7 +196,7 @@ class Callee:
 
             scope = self.attempts.scope
             scope.opened = None
-            begun = begin(attempt, scope)
+            begun = begin(attempt, scope, prepared)
             messages = self.call_run(begun) if begun.item.is_run else self.call(begun)
             yield from self.seeded(begun, messages) if self.actor.seeds else messages
         except GeneratorExit:
@@ -194,7 +233,8 @@ class Callee:
             self.send(STARTED.packed(attempt.call))
         try:
             with context.using(begun.scope):
-                return self.attempts.attempt(begun.record)
+                argument = begun.prepared.argument if begun.prepared else None
+                return self.attempts.attempt(begun.record, argument)
         finally:
             if self.function.timeout:
                 self.send(RETURNED.packed(attempt.call))
@@ -332,7 +372,7 @@ class Callee:
         return Message(Topic.DONE, begun.attempt.rows, first=self.pack_outcome(begun, last))
 
     def report_error(self, begun: Begun, error: BaseException) -> Message:
-        attempt, item, _, scope, _ = begun
+        attempt, item, _, scope, *_ = begun
         # Only a successful attempt counts.
         scope.take()
 

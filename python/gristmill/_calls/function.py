@@ -89,6 +89,9 @@ class Function(NamedTuple):
     returns: Columns | None = None
     # The values that `returns` allows in a row of them.
     rule: Rule | None = None
+    # The capabilities that its workers must have, and the GPUs of each of its interpreters.
+    requires: tuple[str, ...] = ()
+    gpus: float = 0
 
     @property
     def name(self) -> str:
@@ -110,6 +113,11 @@ class Function(NamedTuple):
         """Whether the dispatcher must admit even a first attempt, so that an actor makes it."""
         may_stop_early = self.max_failures is not None and not self.may_always_fail
         return self.is_paced or bool(self.max_pause) or may_stop_early
+
+    @property
+    def needs_its_task(self) -> bool:
+        """Whether it must run on its task's worker, which keeps its limits, state or instances."""
+        return bool(self.concurrency or self.has_gate or self.is_stateful or self.closes)
 
     @property
     def may_always_fail(self) -> bool:

@@ -645,7 +645,7 @@ class Helpers(Window):
 
     def take_notice(self, message: Message) -> None:
         if message.topic is Topic.REMARKS:
-            self.restart_for(merge_remarks(message))
+            self.restart_for(merge_remarks(message).evidence_of_state)
         else:
             note(f"repeats calls in their task, because {str(message.first, 'utf-8')}")
 

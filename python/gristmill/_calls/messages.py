@@ -11,7 +11,7 @@ from typing import Iterator, NamedTuple
 
 from gristmill._task.frames import Numbered, Topic
 
-ATTEMPT = struct.Struct("<QBB??6I")
+ATTEMPT = struct.Struct("<QBB???6I")
 MESSAGE = struct.Struct("<QBIdII")
 ITEM = struct.Struct("<I?I")
 TOPICS = list(Topic)
@@ -42,6 +42,8 @@ class Attempt(NamedTuple):
     may_retry: bool
     # Whether the dispatcher must learn at once that the function is called, and has returned.
     is_timed: bool
+    # Whether it was sent during the last call. It must not be made unless that has succeeded.
+    is_ahead: bool
     # The rows that its call may skip and go on.
     max_skips: int
     # The earlier attempts for these rows that have raised an error.

@@ -96,22 +96,25 @@ def outcome_of(data: bytes | memoryview) -> Outcome:
     return Outcome._make(marshal.loads(data))
 
 
-def take_remarks(evidence_of_state: str | None = None) -> Message:
-    """The timings, failures and retries of this interpreter since the last remarks.
+class Remarks(NamedTuple):
+    # Why the interpreter's results might differ from those of calls in order.
+    evidence_of_state: str | None
+    # For how long an actor has had nothing to do before its call.
+    idle_seconds: float
 
-    `evidence_of_state` says why its results might differ from those of calls in order.
-    """
-    remarks = profile.take(), figures.take(), evidence_of_state
+
+def take_remarks(evidence_of_state: str | None = None, idle_seconds: float = 0.0) -> Message:
+    """The timings, failures and retries of this interpreter since the last remarks."""
+    remarks = profile.take(), figures.take(), evidence_of_state, idle_seconds
     return Message(Topic.REMARKS, first=marshal.dumps(remarks))
 
 
-def merge_remarks(message: Message) -> str | None:
-    """Adds the remarks of another interpreter to this task. Returns their evidence of state."""
-    remarks: tuple[Any, Any, str | None] = marshal.loads(message.first)
-    times, incidents, evidence_of_state = remarks
+def merge_remarks(message: Message) -> Remarks:
+    """Adds the timings and failures of another interpreter to this task, and returns the rest."""
+    times, incidents, *rest = marshal.loads(message.first)
     profile.merge(times)
     figures.merge(incidents)
-    return evidence_of_state
+    return Remarks(*rest)
 
 
 def gather(

@@ -6,6 +6,7 @@ import contextvars
 import os
 import sys
 import threading
+from itertools import takewhile
 from typing import Iterable, Mapping, NamedTuple, Sequence
 
 from gristmill._client import argument_types
@@ -20,6 +21,7 @@ from gristmill._client.user_tracebacks import without_our_frames
 from gristmill._script import context, process
 
 VERSION = "python{}.{}".format(*sys.version_info)
+MAX_GPUS = 64
 NESTED = "a function of a job cannot start another job; collect that Dataset first, or join it"
 
 
@@ -62,7 +64,9 @@ class Place:
         checkpoint: Path | None = None,
         retry_failed: bool = True,
         seed: int | None = None,
+        gpus: Sequence[str] | None = None,
     ) -> None:
+        self._gpus = gpus
         self._seed = None if seed is None else argument_types.integer("seed", seed)
         self._cluster = cluster
         self._flags = flags_
@@ -121,6 +125,9 @@ class Place:
         if depths:
             WITHIN.set(within[: depths[-1]])
 
+    def _gpu_ids(self) -> list[str]:
+        return visible_gpus() if self._gpus is None else list(self._gpus)
+
     def _checked(self) -> Cluster | None:
         """Returns the cluster after checking its workers' Python version.
 
@@ -169,7 +176,7 @@ class Place:
                     stream.start(session, request, progress, print_notes)
                 else:
                     report = session.run(arguments, progress, serve)
-        return {**report, "times": progress.times}
+        return {**report, **progress.measurements()}
 
 
 def refuse_nesting() -> None:
@@ -279,6 +286,28 @@ def select(place: Place) -> Place:
     return place
 
 
+def visible_gpus() -> list[str]:
+    ids = os.environ.get("CUDA_VISIBLE_DEVICES", "").replace(",", " ").split()
+    # CUDA ignores all from the first invalid id on. People write -1 to hide all GPUs.
+    return list(takewhile(lambda name: not name.startswith("-"), ids))
+
+
+def gpu_ids(gpus: int | Sequence[int | str]) -> list[str]:
+    """A number counts within `CUDA_VISIBLE_DEVICES`, if that is set."""
+    if isinstance(gpus, str):
+        raise argument_types.wrong_type("gpus", "a number, or a list of ids", gpus)
+    if isinstance(gpus, Iterable):
+        return list(map(str, gpus))
+
+    count = argument_types.integer("gpus", gpus)
+    is_restricted = "CUDA_VISIBLE_DEVICES" in os.environ
+    ids = visible_gpus() if is_restricted else list(map(str, range(MAX_GPUS)))
+    if not 0 <= count <= len(ids):
+        reason = ", as CUDA_VISIBLE_DEVICES has no more" if is_restricted else ""
+        raise ValueError(f"gpus must be from 0 to {len(ids)}{reason}, not {count}")
+    return ids[:count]
+
+
 def absolute(path: Path) -> str:
     local_path = located(argument_types.path_string(path))
     return os.path.abspath(local_path)
@@ -288,6 +317,7 @@ def absolute(path: Path) -> str:
 def local(
     *,
     threads: int | None = None,
+    gpus: int | Sequence[int | str] | None = None,
     memory: int | str | None = None,
     temp_dir: Path | None = None,
     checkpoint: Path | None = None,
@@ -300,6 +330,8 @@ def local(
 
     Args:
         threads: The number of tasks and interpreters at a time. By default one for each CPU.
+        gpus: The GPUs for functions with `num_gpus`: their number, or a list of their ids. By
+            default those of `CUDA_VISIBLE_DEVICES`.
         memory: The limit for the data that the engine holds, such as "2GiB". More is spilled to
             disk. By default half of all memory.
         temp_dir: The folder for spilled data. By default `TMPDIR`.
@@ -335,6 +367,7 @@ def local(
         checkpoint=checkpoint,
         retry_failed=retry_failed,
         seed=seed,
+        gpus=None if gpus is None else gpu_ids(gpus),
     )
     return select(place)
 

@@ -41,11 +41,16 @@ class Profile:
         """The keys with the most values in the last step, after combining, as pairs of the key's
         text and its number of values.
         """
+        self.functions: list[str] = []
+        """The lines that the progress has shown last: the rows of each function, for how much of
+        its time it was busy, starved or blocked, and the bottleneck.
+        """
 
     def _add(self, report: Report) -> None:
         for function, line, seconds in report["times"]:
             self._times[function][line] += seconds
 
+        self.functions += report.get("figures", [])
         self.records += [(step["name"], step["records"]) for step in report["steps"]]
         # Leave out the key None, which records without a key have.
         hot = [
@@ -89,6 +94,11 @@ class Profile:
         by_line = self._times.get(function, {})
         return longest_first({line: seconds for line, seconds in by_line.items() if line})
 
+    def _waits(self) -> list[str]:
+        """`functions`, if any has waited for another."""
+        has_waits = any(line.startswith("  busy ") for line in self.functions)
+        return self.functions if has_waits else []
+
     def _tables(self) -> list[list[list[str]]]:
         by_function = self.seconds
         total = sum(by_function.values())
@@ -104,6 +114,7 @@ class Profile:
         tables = []
         for header, rows in (
             (["time in", "seconds", "share", "mostly at"], times[:ROWS]),
+            (["functions"], [[line] for line in self._waits()]),
             (["step", "records"], steps),
             (["hottest key", "values"], keys),
         ):

@@ -51,6 +51,10 @@ class Progress:
     def __exit__(self, *_: object) -> None:
         self.show([])
 
+    def measurements(self) -> dict[str, Any]:
+        """What a profile needs besides the job's report."""
+        return {"times": self.times, "figures": self.figures}
+
     def receive(self, message: Mapping[str, Any]) -> None:
         """Shows a message of the session. Figures stay after the last one if calls have failed."""
         self.figures = message.get("figures", [])

@@ -115,7 +115,7 @@ KEYWORDS = {
         "fn_constructor_args init_args": "use args=...",
         "fn_constructor_kwargs": "use kwargs=...",
     },
-    "require": {"num_gpus gpus": 'use require="gpu" to choose workers that have one'},
+    "num_gpus": {"gpus": "use num_gpus=..."},
     "interpreters": {"compute num_proc num_cpus num_workers": "use interpreters=..."},
     "concurrency": {
         "max_concurrency": "use interpreters=... for processes, or concurrency=... for calls"

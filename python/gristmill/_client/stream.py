@@ -121,7 +121,7 @@ class Stream(Stored):
         if is_within_task or os.listdir(self.chunks):
             raise FileNotFoundError(f"records of a stream are gone from {self.chunks}")
 
-        self.complete(self, {**self.report, "times": self.progress.times})
+        self.complete(self, {**self.report, **self.progress.measurements()})
         # Read any records that were stored instead of streamed. On this machine, that happens if
         # the last step has no functions, as with a union. It also happens on a cluster whose
         # release lacks streams, and so ignores `read_ahead`.

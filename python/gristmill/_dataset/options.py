@@ -9,7 +9,7 @@ from typing import Any, Callable, Collection, Literal, Mapping, Sequence, TypedD
 from gristmill._calls.function import Function
 from gristmill._client import argument_types
 from gristmill._client.paths import Path
-from gristmill._client.places import capabilities
+from gristmill._client.places import MAX_GPUS, capabilities
 from gristmill._dataset.arguments import known_format
 from gristmill._dataset.declarations import columns_returned, names_read
 from gristmill._dataset.keywords import Keywords
@@ -26,6 +26,8 @@ BOUNDS = {"concurrency": (1, 10_000), "interpreters": (1, 256), "retries": (0, 1
 # Maximum calls in flight per interpreter for a sync function. Each call takes a thread.
 MAX_THREADS = 1000
 MAX_TIMEOUT = 86_400
+# The capability of a worker with GPUs.
+GPU = "gpu"
 # A class whose code has one of these names gets interpreters of its own.
 PROCESS_NAMES = {"interpreter", "environ", "putenv", "chdir"}
 
@@ -67,7 +69,7 @@ class Options(TypedDict, total=False):
     interpreters: int | None
     """Maximum interpreters per machine that run the function.
 
-    By default one per thread, or a single one with `concurrency`.
+    By default one per thread, a single one with `concurrency`, and with `num_gpus` one per GPU.
     """
     concurrency: int | None
     """Maximum calls in flight in the whole job.
@@ -89,10 +91,15 @@ class Options(TypedDict, total=False):
     pool: str | None
     """On a cluster: the worker pool that runs the function, overriding the pool of `connect`.
 
-    The function gets its own step.
+    Records flow to it as the earlier functions prepare them.
     """
     require: str | Sequence[str]
     """Like `pool`, for capabilities that these workers must have, such as "gpu"."""
+    num_gpus: float | None
+    """The GPUs of each of its interpreters: a whole number, or a fraction of one.
+
+    An interpreter sees only its own. On a cluster, this implies `require="gpu"`.
+    """
     retries: int
     """How many times a record is retried after an exception, a timeout or a crash."""
     retry_on: type | int | Collection[type | int] | Callable[[Any], object] | None
@@ -212,7 +219,19 @@ def required(options: Options) -> tuple[str, ...]:
     words = capabilities(options.get("require", ()), options.get("pool"))
     if not all(is_word(word) for word in words):
         raise TypeError(f"pool and require take words, as in require='gpu', not {words}")
+    if options.get("num_gpus"):
+        words.append(GPU)
     return tuple(sorted(set(words)))
+
+
+def gpus_in(options: Options) -> float:
+    gpus = options.get("num_gpus") or 0
+    argument_types.check_number("num_gpus", gpus)
+    if not 0 <= gpus <= MAX_GPUS or (gpus > 1 and gpus != int(gpus)):
+        raise ValueError(
+            f"num_gpus must be a fraction of 1, or a whole number up to {MAX_GPUS}, not {gpus}"
+        )
+    return float(gpus)
 
 
 def paths_in(options: Options) -> tuple[str, ...]:
@@ -274,7 +293,7 @@ def call_of(
     is_plain = not (has_options or described.arguments or described.is_async)
     returns = columns_returned(operation, options.get("returns"), column)
     described = described._replace(rule=rule_of_rows(operation, options.get("returns"), column))
-    return Call(described, capture, is_plain, required(options), returns)
+    return Call(described, capture, is_plain, returns)
 
 
 def function_of(
@@ -314,7 +333,8 @@ def function_of(
             "make the function async, or add interpreters=..."
         )
 
-    needs_actors = bool(concurrency or interpreters or options.get("timeout"))
+    gpus = gpus_in(options)
+    needs_actors = bool(concurrency or interpreters or gpus or options.get("timeout"))
     if arguments:
         changes_process = not PROCESS_NAMES.isdisjoint(References([function]).names)
         needs_actors = needs_actors or changes_process or bool(options.get("keep"))
@@ -341,6 +361,8 @@ def function_of(
         is_stateful=is_stateful,
         depends_on=paths_in(options),
         saves_rows=saves_rows(method, called, options),
+        requires=required(options),
+        gpus=gpus,
     )
     described = with_service_options(described, options)
     needs_actors = needs_actors or described.has_gate or described.saves_rows or described.closes

@@ -133,7 +133,7 @@ def result_at(place: places.Place, job: str) -> Result:
 
     call_counts.print_summary(report["counters"])
     profile = Profile()
-    profile._add({**report, "times": progress.times})
+    profile._add({**report, **progress.measurements()})
 
     flags = {}
     for argument in report["arguments"]:

@@ -34,6 +34,8 @@ class Stage(NamedTuple):
     # Its fingerprint in each format.
     fingerprints: Sequence[str]
     had_whole_rows: bool
+    # Whether its records came straight from a file.
+    had_file: bool
 
 
 def digest_of(fingerprint: str) -> str:
@@ -104,7 +106,7 @@ class ImportingCalls(SavedCalls):
         if not self.journals:
             return None
 
-        file = self.task.scope.file
+        file = self.task.scope.file if self.stage.had_file else None
         context = f"{position} {file}" if position else file
         for data in self.pickles_of(record):
             call = digest_of_call(context, data)

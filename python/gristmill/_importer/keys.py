@@ -107,7 +107,11 @@ def import_for(checkpoint: folders.Checkpoint, job: Job) -> Import | None:
 
             joined = [chains.fingerprint_of(chain, positions, keys[name]) for keys in all_keys]
             distinct = list(dict.fromkeys(filter(None, joined)))
-            stages[name][first] = tuple(Stage(distinct, had_whole_rows(chain, first)))
+            if followed_other_workers(chain, first):
+                stage = Stage(distinct, had_whole_rows=True, had_file=False)
+            else:
+                stage = Stage(distinct, had_whole_rows(chain, first), had_file=True)
+            stages[name][first] = tuple(stage)
             digests.update(map(digest_of, distinct))
 
     all_folders = [*found.of_format_4, *found.of_format_5]
@@ -124,6 +128,15 @@ def may_import(job: Job, name: str, positions: list[int]) -> bool:
     if function.saves_rows or identity.has_suffix:
         return False
     return not staleness.may_be_stale(function, identity.record_code, job.main, job.variables)
+
+
+def followed_other_workers(chain: Sequence[Operator], position: int) -> bool:
+    """A new step began wherever a function required other workers than the one before it."""
+    requirements = set()
+    for operator in filter(chains.calls_functions, chain[: position + 1]):
+        function = operator.function_with_options
+        requirements.add(function.requires if function else ())
+    return len(requirements) > 1
 
 
 def had_whole_rows(chain: Sequence[Operator], position: int) -> bool:

@@ -287,7 +287,8 @@ def window_for(
         if call.skips:
             call.verdict = call.attempts.verdict = Verdict(task, call.function, number)
 
-        if runs_in_actors(call.function, task) or is_isolated(task, actor_config, earlier):
+        needs_actors = number in actor_config.remote or runs_in_actors(call.function, task)
+        if needs_actors or is_isolated(task, actor_config, earlier):
             kind = RowActors if call.function.saves_rows else Actors
             actors = kind(task, next_link, call.function, actor_config, saved_calls, is_fresh)
             actors.complete_skip = call.complete_skip

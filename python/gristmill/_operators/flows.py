@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from typing import Iterator, Sequence
 
+from gristmill._calls.actors import Actors
 from gristmill._calls.window import Window
 from gristmill._operators.base import Each
-from gristmill._task.figures import BatchCount, Count, Counted, Flow, name_of
+from gristmill._task.figures import BatchCount, Count, Counted, Flow, Waited, name_of
 
 
 class StageCount:
@@ -43,7 +44,27 @@ class StageCount:
         function = self.operators[0].function_with_options
         all_calls = rows if function and function.saves_rows else finished
 
+        waited = self.waited()
         for position, operator in enumerate(self.operators, self.first_position + 1):
             rows_out = self.written.rows if self.written and operator.resizes else rows
             for name in filter(None, map(name_of, operator.functions)):
-                yield Flow(position, name, rows, rows_out, max(all_calls - reused, 0), reused)
+                calls = max(all_calls - reused, 0)
+                yield Flow(position, name, rows, rows_out, calls, reused, waited)
+
+    def waited(self) -> Waited | None:
+        """None unless a function of the task has actors."""
+        window = self.window
+        if isinstance(window, Actors):
+            return Waited(*window.waits.starved_and_blocked(), is_dedicated=True)
+
+        # A chain is built from its end.
+        windows = window.task.windows[::-1]
+        if not any(isinstance(other, Actors) for other in windows):
+            return None
+        index = windows.index(window)
+        starved = seconds_waited_for(windows[:index])
+        return Waited(starved, seconds_waited_for(windows[index:]), is_dedicated=False)
+
+
+def seconds_waited_for(windows: Sequence[object]) -> float:
+    return sum(window.waits.call_seconds for window in windows if isinstance(window, Actors))

@@ -31,7 +31,7 @@ from gristmill._client.stored import Stored, collecting_classes
 from gristmill._client.stream import Stream
 from gristmill._operators import combine, ends, limits
 from gristmill._operators.base import Operator
-from gristmill._plan import physical, stateful
+from gristmill._plan import gpus, physical, stateful
 from gristmill._plan.captions import Caption, caption_of
 from gristmill._plan.captures import FunctionCapture, References
 from gristmill._plan.cells import shows_cells
@@ -328,7 +328,8 @@ class Action:
     ) -> Stored:
         cluster = self.place._checked()
         saves_calls = bool(self.place._checkpoint)
-        planner = Planner(flow, sink, saves_calls, keeps_tasks)
+        gpu_ids = [] if cluster else self.place._gpu_ids()
+        planner = Planner(flow, sink, saves_calls, keeps_tasks, gpu_ids)
         self.shared_functions += planner.shared_functions
         caption = caption_of(planner, flow, sink, take, self.place._name) if cluster else None
 
@@ -481,6 +482,9 @@ class Action:
         references = References([*(capture.function for capture in captures), *callbacks])
         seeds = references.seeds(place._seed)
         needs = needs_of(planner, place._cluster) if place._cluster else Needs()
+        if not (place._cluster or place._is_attached):
+            for group in planner.gpu_groups(by_workers=False):
+                gpus.check_room(group, len(planner.gpu_ids))
 
         saving = None
         if place._checkpoint:
@@ -496,6 +500,9 @@ class Action:
             functions=functions_with_options,
             instances=planner.instances,
         )
+        if place._cluster:
+            numbered = enumerate(functions_with_options)
+            fields["remote"] = [n for n, function in numbered if planner.is_remote(function)]
         if place._watches_state:
             fields["watched"] = stateful.watched(
                 planner, captures, place._is_attached, self.stateless
@@ -530,11 +537,16 @@ class Action:
             dependencies=tasks["dependencies"],
         )
         limited = limited_of(planner, place._cluster)
-        description = {**planner.description(), **job_settings, **limited.settings}
+        description = {
+            **planner.description(bool(place._cluster)),
+            **job_settings,
+            **limited.settings,
+        }
         description["version"] = plan.VERSION
         if not place._cluster:
             imports = {*planner.imports(), *(references.packages & FORKABLE_LIBRARIES)}
             description["imports"] = sorted(imports)
+            description["gpus"] = planner.gpu_ids
         description["reads"] = list(map(self.with_intake, planner.reads, planner.inputs.values()))
         if caption:
             description["caption"] = caption

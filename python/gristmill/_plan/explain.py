@@ -53,6 +53,8 @@ def lines(last: Flow) -> Iterator[str]:
         if capabilities:
             title += f", on workers with {', '.join(capabilities)}"
         yield title
+        for function in filter(planner.is_remote, planner.functions_with_options(n)):
+            yield f"  {function.name} runs on workers with {', '.join(function.requires)}"
 
         for beginning, chain in chains_of(planner, n):
             yield "  " + described(beginning, chain, labels)

@@ -85,8 +85,6 @@ class Flow:
     operators: tuple[Operator, ...] = ()
     # The user's function that the operators call.
     capture: FunctionCapture | None = None
-    # The capabilities that workers must have to call its function.
-    requires: tuple[str, ...] = ()
     # Whether its records may be rows of tables.
     is_table: bool = False
 

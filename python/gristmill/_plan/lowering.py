@@ -126,7 +126,7 @@ class Lowering:
             operators.append(batcher_of(call, flow, self.columns_for(call, node) or {}))
 
         operators += self.calling(call, node, dropped={})
-        return Flow(flow, tuple(operators), call.capture, requires=call.requires)
+        return Flow(flow, tuple(operators), call.capture)
 
     def map_groups(self, map_groups: nodes.MapGroups, node: Node, keyed: Flow) -> Flow:
         call = map_groups.call
@@ -138,7 +138,7 @@ class Lowering:
         step = Step("group_by", (keyed,), descends=False, marks_keys=True)
         grouping = (batches.Marked(), batches.Groups(call.function.format))
         operators = (*grouping, *self.calling(call, node, unread))
-        return Flow(step, operators, call.capture, requires=call.requires, is_table=True)
+        return Flow(step, operators, call.capture, is_table=True)
 
     def calling(self, call: nodes.Call, node: Node, dropped: Columns) -> list[Operator]:
         """The operators that call a function, and that pass on its results.

@@ -93,8 +93,6 @@ class Call(Operation):
     capture: FunctionCapture
     # Whether the function needs nothing but a loop: it has no options, and is no class.
     is_plain: bool
-    # The capabilities that workers must have.
-    requires: tuple[str, ...] = ()
     # The columns that the user has declared for its results.
     returns: Columns | None = None
     # For a function over batches: the records in each.

@@ -109,6 +109,21 @@ class CallSettings(TypedDict):
     max_failures: float | None
 
 
+class Remote(TypedDict):
+    """`Remote`: the workers of a function that does not run on those of its tasks."""
+
+    requires: list[str]
+    fills_slots: bool
+
+
+class Gpus(TypedDict):
+    """`Gpus`: a function's place on the row of GPUs that its step needs."""
+
+    row: int
+    first: int
+    count: int
+
+
 class Limits(TypedDict):
     """`Limits`: the settings of one function's calls and actors."""
 
@@ -120,6 +135,8 @@ class Limits(TypedDict):
     spreads_in: list[str]
     closes: bool
     may_buffer: bool
+    remote: Remote | None
+    gpus: Gpus | None
 
 
 class Steps(TypedDict):

@@ -19,7 +19,7 @@ from gristmill._client.stored import Stored
 from gristmill._operators.base import Operator
 from gristmill._operators.joins import JoinRows
 from gristmill._operators.views import with_narrow_map, with_views
-from gristmill._plan import physical
+from gristmill._plan import gpus, physical
 from gristmill._plan.captures import FunctionCapture
 from gristmill._plan.graph import (
     FOR_CALLER,
@@ -34,6 +34,7 @@ from gristmill._plan.graph import (
     sampled_from,
 )
 from gristmill._plan.routes import calls_no_function, route_into, route_of
+from gristmill._plan.workers import Workers, shared_by, workers_for
 
 # Maximum steps of a job, and maximum sources of a step. They match engine/src/graph/mod.rs.
 MAX_STEPS = 256
@@ -55,16 +56,12 @@ class Source(NamedTuple):
     is_alone: bool = False
     # Whether that shuffle is a sort.
     is_sorted: bool = False
-    # The capabilities that the functions of the chain require.
-    requires: tuple[str, ...] = ()
+    # Where the tasks of the chain run.
+    workers: Workers = Workers()
 
 
 def with_operators(sources: list[Source], chain: tuple[Operator, ...]) -> list[Source]:
     return [source._replace(chain=(*source.chain, *chain)) for source in sources]
-
-
-def needs_other_workers(source: Source, flow: Flow) -> bool:
-    return bool(source.capture) and source.requires != flow.requires
 
 
 def has_unstable_proof(chain: Sequence[Operator], functions: Sequence[object]) -> bool:
@@ -108,12 +105,15 @@ class Planner:
         sink: tuple[Operator, ...],
         saves_calls: bool = False,
         keeps_tasks: bool = False,
+        gpu_ids: Sequence[str] = (),
     ) -> None:
         """Plans the job that passes the records of a flow through `sink` to its output.
 
         With `keeps_tasks`, the output has a part for each task in which a sample would run.
+        `gpu_ids` are the GPUs of a local job.
         """
         self.saves_calls = saves_calls
+        self.gpu_ids = gpu_ids
         flows = list(flows_of(last))
         readers: Counter[Flow] = Counter()
         for flow in flows:
@@ -121,13 +121,12 @@ class Planner:
         sampled = sampled_from(flows)
         self.functions = [flow.capture for flow in flows if flow.capture]
 
-        # The capabilities and the capture of each function with options, by its `id`.
-        self.requires: dict[int, tuple[str, ...]] = {}
+        # For each function with options, by its `id`: what its tasks require, and its capture.
+        self.task_requires: dict[int, tuple[str, ...]] = {}
         self.captures: dict[int, FunctionCapture | None] = {}
         for flow in flows:
             for operator in flow.operators:
                 if operator.function_with_options:
-                    self.requires[id(operator.function_with_options)] = flow.requires
                     self.captures[id(operator.function_with_options)] = flow.capture
 
         # The flows that feed a shuffle or a union.
@@ -248,22 +247,30 @@ class Planner:
                 sources = self.released(sources)
             return with_operators(sources, flow.operators)
 
-        # All functions of a step run on the same workers, so start a new step if this function
-        # requires different capabilities.
-        sources = [
-            self.stored(source) if needs_other_workers(source, flow) else source
-            for source in sources
-        ]
-        return [
-            source._replace(capture=flow.capture, requires=flow.requires)
-            for source in with_operators(sources, flow.operators)
-        ]
+        return self.with_function(sources, flow)
+
+    def with_function(self, sources: list[Source], flow: Flow) -> list[Source]:
+        """Adds a flow's function to each branch, or to a new step if it needs other workers."""
+        wanted = workers_for(flow)
+        # The branches that have functions all have the same workers.
+        earlier = next((source.workers for source in sources if source.capture), wanted)
+        workers = shared_by(earlier, wanted)
+        if not workers:
+            workers = wanted
+            sources = [self.stored(source) if source.capture else source for source in sources]
+
+        sources = with_operators(sources, flow.operators)
+        for source in sources:
+            for operator in source.chain:
+                if operator.function_with_options:
+                    self.task_requires[id(operator.function_with_options)] = workers.requires
+        return [source._replace(capture=flow.capture, workers=workers) for source in sources]
 
     def released(self, sources: Iterable[Source]) -> list[Source]:
         """Stores the sources that require capabilities, so that the next step may run on any
         worker.
         """
-        return [self.stored(source) if source.requires else source for source in sources]
+        return [self.stored(source) if source.workers.requires else source for source in sources]
 
     def branches(self, union: Flow) -> Iterator[Source]:
         waiting = list(union.parents()[::-1])
@@ -470,10 +477,24 @@ class Planner:
         return list(functions.values())
 
     def capabilities_of(self, functions: Iterable[Function]) -> list[str]:
+        """The capabilities that the tasks of these functions require."""
         words: set[str] = set()
         for function in functions:
-            words.update(self.requires.get(id(function), ()))
+            words.update(self.task_requires[id(function)])
         return sorted(words)
+
+    def is_remote(self, function: Function) -> bool:
+        return function.requires != self.task_requires[id(function)]
+
+    def gpu_groups(self, by_workers: bool) -> list[list[Function]]:
+        """The functions that use the GPUs of a machine at the same time."""
+        groups: dict[object, list[Function]] = {}
+        for step in range(len(self.described)):
+            for function in self.functions_with_options(step):
+                if function.gpus:
+                    workers = function.requires if by_workers else ()
+                    groups.setdefault((step, workers), []).append(function)
+        return list(groups.values())
 
     @functools.cached_property
     def instances(self) -> dict[int, str]:
@@ -488,13 +509,18 @@ class Planner:
                     function.arguments,
                     function.concurrency,
                     function.interpreters,
+                    function.gpus and (function.gpus, self.gpu_ids),
                     *named_files.digests_of(function.depends_on),
                     pickled=pickled,
                 )
         return digests
 
-    def actors(self) -> Iterator[physical.Limits]:
+    def actors(self, on_cluster: bool) -> Iterator[physical.Limits]:
         """Yields the limits of each function with options."""
+        places: dict[int, physical.Gpus] = {}
+        for group in self.gpu_groups(by_workers=on_cluster):
+            places.update(zip(map(id, group), gpus.packed(group)))
+
         for n, function in enumerate(self.functions_with_options()):
             kept = None
             if function.is_kept:
@@ -508,6 +534,11 @@ class Planner:
                 for name, chain in self.chains.items():
                     if any(operator.function_with_options is function for operator in chain):
                         names.append(name)
+
+            remote = None
+            if on_cluster and self.is_remote(function):
+                is_class = bool(function.arguments)
+                remote = physical.Remote(requires=list(function.requires), fills_slots=not is_class)
             yield {
                 "interpreters": function.interpreters,
                 "calls": call_settings(function),
@@ -516,6 +547,8 @@ class Planner:
                 "spreads_in": names,
                 "closes": function.closes,
                 "may_buffer": function.closes and function.method == "foreach",
+                "remote": remote,
+                "gpus": places.get(id(function)),
             }
 
     def imports(self) -> list[str]:
@@ -539,7 +572,7 @@ class Planner:
 
         return any(operator.depends_on_task_boundaries for operator in self.operators())
 
-    def description(self) -> physical.Steps:
+    def description(self, on_cluster: bool) -> physical.Steps:
         inputs = [
             physical.Input(name=name, format=source.format if isinstance(source, Files) else None)
             for name, source in self.inputs.items()
@@ -565,7 +598,7 @@ class Planner:
             joins={n: description_of(join) for n, join in self.joins().items()},
             parts={n: step.parts for n, step in numbered if step.parts},
             totals={n: step.merging for n, step in numbered if step.merging},
-            actors=list(self.actors()),
+            actors=list(self.actors(on_cluster)),
             imports=self.imports(),
         )
 

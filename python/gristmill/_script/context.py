@@ -150,7 +150,7 @@ is_building = False
 
 def interpreter() -> Interpreter:
     """Tells a class or a function with options which of its interpreters runs it, so that it can
-    choose a GPU and its threads.
+    choose its threads or a port.
 
     The result has its `number`, from 0 on each machine, the maximum number of `interpreters` there,
     and its share of `threads`.

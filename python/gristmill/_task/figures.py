@@ -6,6 +6,7 @@ A heartbeat carries these figures to the program, which adds them up
 
 from __future__ import annotations
 
+import math
 import sys
 import threading
 import traceback
@@ -201,6 +202,14 @@ class Counted(Writer):
         self.out.flush()
 
 
+class Waited(NamedTuple):
+    """The seconds for which a function has waited for rows, and for what follows it."""
+
+    starved: float
+    blocked: float
+    is_dedicated: bool
+
+
 class Flow(NamedTuple):
     """What has passed through a function so far."""
 
@@ -212,19 +221,23 @@ class Flow(NamedTuple):
     # The calls without retries, and those that a checkpoint has saved.
     first_calls: int
     reused: int
+    waited: Waited | None
 
 
 def of_task(step: int, flows: Sequence[Flow]) -> list[Figures]:
     """The figures of a task in this step, which counts from 1."""
     functions = []
     by_name: dict[str, Figures] = {}
-    for position, name, rows_in, rows_out, calls, reused in flows:
+    times = profile.by_function()
+    for position, name, rows_in, rows_out, calls, reused, waited in flows:
         figures = {"name": name, "step": step, "position": position}
         figures.update(rows_in=rows_in, rows_out=rows_out, calls=calls, reused=reused)
+        if waited:
+            add_waits(figures, waited, reading=sum(times.get(profile.READING, {}).values()))
         functions.append(figures)
         by_name.setdefault(name, figures)
 
-    for name, seconds_by_line in profile.by_function().items():
+    for name, seconds_by_line in times.items():
         if name not in by_name:
             by_name[name] = {"name": name, "step": 0 if name in profile.LABELS else step}
             functions.append(by_name[name])
@@ -252,6 +265,15 @@ def add_times(figures: Figures, seconds_by_line: Mapping[str, float]) -> None:
         if line
     ]
     figures["lines"] = largest(lines)
+
+
+def add_waits(figures: Figures, waited: Waited, reading: float) -> None:
+    """A function in a task also waits while that task reads."""
+    starved = waited.starved if waited.is_dedicated else waited.starved + reading
+    # Round up, because no wait at all means that none is measured.
+    figures["starved_ms"] = math.ceil(1000 * starved)
+    figures["blocked_ms"] = math.ceil(1000 * waited.blocked)
+    figures["is_dedicated"] = waited.is_dedicated
 
 
 def add_incidents(figures: Figures, kinds: dict[str, tuple[int, str]]) -> None:

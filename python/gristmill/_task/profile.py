@@ -42,7 +42,7 @@ WORK = {
 }
 PASSING_MODULES = tuple(
     f"_calls.{name}"
-    for name in ("actors", "callee", "copies", "lane", "messages", "outcomes", "window")
+    for name in ("actors", "ahead", "callee", "copies", "lane", "messages", "outcomes", "window")
 )
 # Time in these modules is attributed to their caller.
 CODECS = (
@@ -58,7 +58,7 @@ CODECS = (
     "types",
     "values",
 )
-HELPERS = ("_script.", "_task.pairs", *(f"_codec.{name}" for name in CODECS))
+HELPERS = ("_script.", "_task.pairs", "_calls.waits", *(f"_codec.{name}" for name in CODECS))
 # Which of READING and WRITING is reported as shuffle time for the current task, or "" for neither.
 # None between tasks.
 shuffling: str | None = None

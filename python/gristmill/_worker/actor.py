@@ -6,12 +6,14 @@ The other side is runners/src/python/calls/actor.rs.
 from __future__ import annotations
 
 import contextlib
+import functools
 import os
+from time import perf_counter
 from typing import Callable, Iterator, NamedTuple
 
 from gristmill._calls.actor import KEPT, actor_of
+from gristmill._calls.ahead import ReadingAhead, Received, read_frame
 from gristmill._calls.callee import Callee
-from gristmill._calls.messages import parse_attempts
 from gristmill._checkpoint import observing
 from gristmill._script import context, process
 from gristmill._task import profile
@@ -19,7 +21,7 @@ from gristmill._task.frames import NO_LANE, Down, Up
 from gristmill._task.streams import Streams, as_json
 from gristmill._task.tracebacks import described
 from gristmill._worker.input import Program
-from gristmill._worker.plan import Plan
+from gristmill._worker.plan import Plan, program_variables
 
 
 class Role(NamedTuple):
@@ -33,6 +35,8 @@ class Role(NamedTuple):
     # Its share of the job's threads, and whether to set `OMP_NUM_THREADS` to that share.
     threads: int
     sets_threads: bool
+    # The value of `CUDA_VISIBLE_DEVICES`, for a function with `num_gpus`.
+    gpus: str | None
 
 
 @contextlib.contextmanager
@@ -76,6 +80,9 @@ def serve_calls(streams: Streams, program_of: Callable[[str | None], Program], r
 
     if role.sets_threads:
         os.environ["OMP_NUM_THREADS"] = str(role.threads)
+    if role.gpus:
+        os.environ["CUDA_VISIBLE_DEVICES"] = role.gpus
+        program_variables.add("CUDA_VISIBLE_DEVICES")
 
     context.current_interpreter = context.Interpreter(role.number, role.actors, role.threads)
     profile.resume()
@@ -102,17 +109,27 @@ def serve_calls(streams: Streams, program_of: Callable[[str | None], Program], r
     if actor.concurrent:
         profile.pause()
 
+    function = actor.function
+    receive: Callable[[], Received] = functools.partial(read_frame, streams)
+    if function.is_batched and not actor.concurrent:
+        receive = ReadingAhead(streams, function).receive
+
+    idle_since = None
     while True:
-        kind, payload = streams.read()
+        kind, attempts, prepared = receive()
         if kind is not Down.CALLS:
             break
-
-        attempts = parse_attempts(payload)
         if actor.concurrent:
             callee.call_concurrently(attempts, fail)
-        else:
-            for _ in callee.call_in_turn(attempts):
-                pass
+            continue
+
+        # Waiting for a rate is not for want of rows.
+        if idle_since and not function.is_paced:
+            callee.idle_seconds = perf_counter() - idle_since
+        for _ in callee.call_in_turn(attempts, prepared):
+            pass
+        del attempts, prepared
+        idle_since = perf_counter()
 
     if kind is not Down.END:
         raise ValueError(f"an actor cannot take a frame of the kind {kind.name}")

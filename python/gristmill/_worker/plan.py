@@ -46,9 +46,9 @@ if TYPE_CHECKING:
 
 # Workers run only plans of their own version. Increment it in each release that changes what a plan
 # holds or means, or moves a class that it names, here and in runners/src/python/plan/mod.rs.
-VERSION = 18
+VERSION = 19
 # Environment variables that the program sets, and that the caller's environment must not override.
-PROGRAM_VARIABLES = ("OMP_NUM_THREADS", "PYTHONHASHSEED")
+program_variables = {"OMP_NUM_THREADS", "PYTHONHASHSEED"}
 MIN_RECURSION_LIMIT = 1000
 # Seconds by which the timestamp of a file may lag the clock.
 TIMESTAMP_MARGIN = 0.02
@@ -111,6 +111,7 @@ class Plan:
         imports: Mapping[str, Mapping[int, Sequence[Any]]] | None = None,
         retries_failed: bool = False,
         watched: Mapping[str, Any] | None = None,
+        remote: Sequence[int] = (),
     ) -> None:
         """`chains`, `identities` and `imports` are indexed by STEP/SOURCE for a map, and by
         STEP/reduce for the rest.
@@ -123,7 +124,7 @@ class Plan:
         self.policy = Policy(retries_failed)
         watches = Watched(**watched or {})
         self.actor_config = ActorConfig(
-            functions, seeds, local_actors, instances or {}, watches, Instances(watches)
+            functions, seeds, local_actors, instances or {}, watches, Instances(watches), remote
         )
 
     def functions(self) -> Iterator[Given]:
@@ -287,7 +288,7 @@ def adopt_caller_process(process: Process) -> None:
 
     environment = process.environment
     current = dict(os.environ)
-    for name in PROGRAM_VARIABLES:
+    for name in program_variables:
         if name in current:
             environment[name] = current[name]
 

@@ -209,6 +209,22 @@ pub(crate) fn append(kind: Down, payload: &[&[u8]], out: &mut Vec<u8>) {
     append_kind(kind as u8, payload, out);
 }
 
+/// Appends a frame whose payload `write` appends, without a copy of it.
+pub(crate) fn append_with<E>(
+    kind: Down,
+    out: &mut Vec<u8>,
+    write: impl FnOnce(&mut Vec<u8>) -> Result<(), E>,
+) -> Result<(), E> {
+    let head = out.len();
+    append(kind, &[], out);
+    let start = out.len();
+    write(out)?;
+
+    let len = ((out.len() - start) as u32).to_le_bytes();
+    out[head..head + len.len()].copy_from_slice(&len);
+    Ok(())
+}
+
 /// Appends a frame as an interpreter would send it.
 pub(crate) fn append_up(kind: Up, payload: &[&[u8]], out: &mut Vec<u8>) {
     append_kind(kind as u8, payload, out);

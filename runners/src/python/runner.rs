@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use gristmill_engine::app::Format;
 use gristmill_engine::error::{Error, Message};
-use gristmill_engine::job::sharing::{Offers, Sharing};
+use gristmill_engine::job::sharing::{Offers, Remote, Sharing};
 use gristmill_engine::job::{Context, Job, Observer};
 use gristmill_engine::mem::digest::Digest;
 use gristmill_engine::operators::Chain;
@@ -520,12 +520,22 @@ impl Sharing for Functions {
 
     fn compute(&self, piece: &[u8], context: &Context<'_>) -> Vec<u8> {
         let Some((site, piece)) = piece.split_first() else { return Vec::new() };
-        let result = if *site == Site::Actors as u8 {
-            self.actors.compute(piece, context.stop)
-        } else {
+        let result = if *site == Site::Helpers as u8 {
             self.file.compute(piece, &self.actors, context)
+        } else {
+            self.actors.compute(piece, *site == Site::Remote as u8, context.stop)
         };
         result.unwrap_or_default()
+    }
+
+    fn remotes(&self) -> &[Remote] {
+        &self.file.remotes
+    }
+
+    fn prepare_remote(&self, index: usize, slots: usize, folder: &Path, context: &Context<'_>) -> Result<usize, Error> {
+        let needs_interpreter = false;
+        self.file.load(folder, needs_interpreter, context)?;
+        Ok(self.actors.prepare_remote(index, slots, context))
     }
 }
 

@@ -61,6 +61,9 @@ pub(crate) struct SandboxFlags {
     /// The paths that the worker keeps from the code.
     #[arg(skip)]
     pub(crate) hidden: Option<Hidden>,
+    /// See [`Policy::gpus`].
+    #[arg(skip)]
+    pub(crate) gpus: Vec<String>,
 }
 
 /// A worker's policy: the permissions and limits of the user code in cluster jobs.
@@ -76,6 +79,8 @@ pub struct Policy {
     pub private: Vec<PathBuf>,
     /// Devices that code may use, such as those of a GPU.
     pub devices: Vec<PathBuf>,
+    /// The worker's GPUs, as `CUDA_VISIBLE_DEVICES` names them.
+    pub gpus: Vec<String>,
     /// Bytes of memory for a task's code: both the default and the maximum that a job can request.
     pub memory: u64,
     /// Maximum bytes that a task may write to its folder.
@@ -172,6 +177,7 @@ impl SandboxFlags {
         self.hidden = Some(policy.hidden());
         self.sandbox_read.clone_from(&policy.readable);
         self.sandbox_write.clone_from(&policy.devices);
+        self.gpus.clone_from(&policy.gpus);
         Ok(self)
     }
 

@@ -1,7 +1,7 @@
 //! Test app with slow calls, like a Python Dataset. It has the dispatcher call a function for each line, and saves the
 //! results in the job's checkpoint. Each call takes virtual time, and is observed for invariant 26. A map shares its
 //! calls with helpers. In a job with a `concurrency`, it instead makes them all, at its share of a rate and with a
-//! retry.
+//! retry. With `--remote`, only workers with the capability `LARGE` make them.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::convert::Infallible;
@@ -14,7 +14,7 @@ use gristmill_dispatch::{
     CallId, Dispatcher, Failure, Helpers, Item, LaneId, Outcome, Rate, Report, Returned, Settings, Share,
 };
 use gristmill_engine::error::Error;
-use gristmill_engine::job::sharing::{Offers, Sharing};
+use gristmill_engine::job::sharing::{Offers, Remote, Sharing};
 use gristmill_engine::job::{Context, Job, Journal};
 use gristmill_engine::registry::{Entry, Files};
 use gristmill_engine::runner::{Attempt, AttemptError, Counters, Failed, Input, Runner, Session, Stage};
@@ -25,7 +25,7 @@ use rand::Rng as _;
 use rand_pcg::Pcg64Mcg;
 
 use super::{OUTAGE, lines, text_job};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, LARGE};
 use crate::harness::{Expected, Test};
 use crate::invariants::number_of;
 use crate::marks::sometimes;
@@ -45,6 +45,11 @@ pub(crate) const LONG: &str = "a-record-with-more-bytes-than-the-smallest-bound-
 pub(crate) const FLAKY: &str = "flaky";
 /// The rate of a job with a `concurrency`, as the time between two of its calls.
 pub(crate) const CALL_INTERVAL: Duration = Duration::from_millis(300);
+pub(crate) const REMOTE: &str = "--remote";
+/// The pieces that a worker holds for a remote function.
+pub(crate) const REMOTE_PIECES: usize = 2;
+/// What a remote function returns for a call that has failed.
+const FAILED: &str = "failed";
 const LINES_PER_FILE: u32 = 12;
 /// The dispatcher's number for a map that makes its calls at a rate.
 const OWN_INTERPRETER: usize = 0;
@@ -78,10 +83,18 @@ pub(super) fn test(random: &mut Pcg64Mcg) -> Test {
 
 /// Call a function for each line
 #[derive(clap::Args)]
-struct Flags {}
+struct Flags {
+    /// Call it on other workers
+    #[arg(long)]
+    remote: bool,
+}
 
-fn job(_: Flags, _: Files<'_>) -> Result<Box<dyn Job>, String> {
-    Ok(Box::new(text_job(Calls::default())))
+fn job(flags: Flags, _: Files<'_>) -> Result<Box<dyn Job>, String> {
+    let mut calls = Calls::default();
+    if flags.remote {
+        calls.remotes.push(Remote { requires: vec![LARGE.into()], ..Remote::default() });
+    }
+    Ok(Box::new(text_job(calls)))
 }
 
 pub(crate) fn result_of(line: &str) -> String {
@@ -126,11 +139,14 @@ fn sleep_unless_stopped(intervals: u32, stop: &AtomicBool) -> bool {
 }
 
 #[derive(Default)]
-struct Calls(Offers);
+struct Calls {
+    offers: Offers,
+    remotes: Vec<Remote>,
+}
 
 impl Sharing for Calls {
     fn offers(&self) -> &Offers {
-        &self.0
+        &self.offers
     }
 
     fn prepare_helper(&self, _: &Path, _: &Context<'_>) -> bool {
@@ -141,7 +157,16 @@ impl Sharing for Calls {
         let (job, map, attempt, line) = serde_json::from_slice(piece).expect("a mapper has offered this piece");
         let call = Call { job, map, attempt, line };
         let is_helper = true;
-        call.make(is_helper, context.stop).unwrap_or_default().into()
+        let failure = if self.remotes.is_empty() { "" } else { FAILED };
+        call.make(is_helper, context.stop).unwrap_or(failure.into()).into()
+    }
+
+    fn remotes(&self) -> &[Remote] {
+        &self.remotes
+    }
+
+    fn prepare_remote(&self, _: usize, _: usize, _: &Path, _: &Context<'_>) -> Result<usize, Error> {
+        Ok(REMOTE_PIECES)
     }
 }
 
@@ -159,7 +184,7 @@ impl Runner for Calls {
     }
 
     fn begin<'r>(&'r self, attempt: &Attempt<'r>) -> Result<Box<dyn Session + 'r>, AttemptError> {
-        Ok(Box::new(Mapper::new(&self.0, attempt)))
+        Ok(Box::new(Mapper::new(self, attempt)))
     }
 
     fn keep(&self, _: &Attempt<'_>, _: &mut Input<'_>) -> Option<String> {
@@ -180,6 +205,7 @@ struct Mapper<'m> {
     lane: LaneId,
     /// `None` with a share of a rate.
     helpers: Option<Helpers<'m>>,
+    is_remote: bool,
     /// The calls whose outcomes have not been taken, and the number of those before them.
     submitted: VecDeque<Call>,
     taken: u64,
@@ -187,9 +213,11 @@ struct Mapper<'m> {
 }
 
 impl<'m> Mapper<'m> {
-    fn new(offers: &'m Offers, attempt: &Attempt<'m>) -> Self {
+    fn new(calls: &'m Calls, attempt: &Attempt<'m>) -> Self {
+        let offers = calls.remotes.first().map_or(&calls.offers, |remote| &remote.offers);
+        let is_remote = !calls.remotes.is_empty();
         let share = attempt.observer.share().map(|(held, units)| Share { held, units });
-        let mut settings = Settings::default();
+        let mut settings = Settings { is_remote, ..Settings::default() };
         if share.is_some() {
             settings.rate = Some(Rate { amount: 1.0, seconds: CALL_INTERVAL.as_secs_f64() });
             settings.retries = 1;
@@ -212,6 +240,7 @@ impl<'m> Mapper<'m> {
             dispatcher,
             lane,
             helpers,
+            is_remote,
             submitted: VecDeque::new(),
             taken: 0,
             results: BTreeSet::new(),
@@ -276,6 +305,13 @@ impl<'m> Mapper<'m> {
             return returned.into_iter().try_for_each(|returned| self.accept(returned)).map(|()| true);
         }
 
+        if self.is_remote {
+            if helpers.take_losses().is_some() {
+                sometimes("a remote call is offered again");
+            }
+            return Some(false);
+        }
+
         let Some(items) = helpers.take_back(&mut self.dispatcher, now()) else {
             sometimes("a task waits for its helpers");
             return Some(false);
@@ -284,8 +320,14 @@ impl<'m> Mapper<'m> {
         Some(true)
     }
 
-    fn accept(&mut self, Returned { call: id, result }: Returned) -> Option<()> {
+    fn accept(&mut self, Returned { call: id, result, .. }: Returned) -> Option<()> {
         let result = String::from_utf8(result).ok()?;
+        if self.is_remote {
+            sometimes("a remote function's result arrives");
+            if result == FAILED || result.is_empty() {
+                return None;
+            }
+        }
         if let Some(call) = self.submitted.iter().find(|call| result_of(&call.line) == result) {
             self.keep(&call.clone(), &result)?;
             self.dispatcher.report(id, Report::Done { rows: 1, result }, now());
@@ -345,10 +387,15 @@ impl Session for Mapper<'_> {
     }
 
     fn finish(&mut self, out: &mut Vec<u8>) -> Result<Option<Counters>, Failed> {
+        // As a Dataset does, it reads no further while a remote function has enough to do.
         let input = std::mem::take(&mut self.input);
-        for line in input.lines() {
-            self.submit(line);
+        let mut lines = input.split_inclusive('\n');
+        while !(self.is_remote && self.dispatcher.demand(self.lane).is_full)
+            && let Some(line) = lines.next()
+        {
+            self.submit(line.trim_end_matches('\n'));
         }
+        self.input = lines.collect();
 
         let rows_in = self.results.len() as u64;
         let function = Function { name: NAME.into(), step: 1, position: 1, rows_in, ..Function::default() };

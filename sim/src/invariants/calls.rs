@@ -1,9 +1,9 @@
 //! Invariant 26: Calls of user functions may cost money, so their results must reach the checkpoint within seconds, and
 //! a call whose result is saved must not be repeated. Concurrent calls stay within the job's limit and the user's
 //! quota, and a job's calls within its rate. Idle slots take over calls from slow tasks, except on a worker that runs a *suspect*: a task that may have
-//! killed workers.
+//! killed workers. A remote function runs only on workers with its capability, each of which holds few of its calls.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use gristmill_cluster::node::env::Note;
@@ -12,10 +12,10 @@ use gristmill_proto::internal::v1::Stage;
 
 use super::scheduling::suits;
 use super::{Violation, objects, violation};
-use crate::apps::calls::{CALL_INTERVAL, FLAKY, LONG, result_of};
+use crate::apps::calls::{CALL_INTERVAL, FLAKY, LONG, REMOTE_PIECES, result_of};
 use crate::attempts::AttemptId;
 use crate::causes::{Cause, LEADER_FAULTS, MACHINE_FAULTS, NODE_FAULTS};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, LARGE};
 use crate::marks::sometimes;
 use crate::observation::{Call, CallEvent, Observation};
 use crate::runtime::{NodeId, here, now};
@@ -32,6 +32,8 @@ pub(super) struct Watch {
     running: Vec<RunningCall>,
     /// The calls that helpers have begun.
     helped: Vec<Call>,
+    /// The jobs that have a remote function.
+    remote_jobs: BTreeSet<u64>,
     /// The results that each attempt has received, and when it received them.
     kept: BTreeMap<AttemptId, Vec<(String, Duration)>>,
     /// When each result first reached the store, by the task's checkpoint folder and the result.
@@ -59,6 +61,10 @@ fn attempt_of<'t>(call: &Call, timeline: &'t Timeline) -> Option<&'t Attempt> {
     Some(first)
 }
 
+fn is_remote(attempt: &Attempt) -> bool {
+    !attempt.spec.remote_needs.is_empty()
+}
+
 impl Watch {
     pub(super) fn changed(&mut self, change: &Change, store: &Memory) {
         let name = change.name().as_str();
@@ -83,6 +89,10 @@ impl Watch {
         let wrong = match observation {
             Observation::Call(call, CallEvent::Begins { is_helper }) => {
                 self.running.push(RunningCall { call: call.clone(), node: here(), by_helper: *is_helper });
+                if timeline.of_task((call.job, Stage::Map, call.map)).any(is_remote) {
+                    self.remote_jobs.insert(call.job);
+                }
+
                 let attempt = attempt_of(call, timeline);
                 if let Some(attempt) = attempt
                     && attempt.spec.concurrency > 0
@@ -140,6 +150,27 @@ impl Watch {
         Some(format!("{attempt} has not saved '{result}', which it got at {at:?}"))
     }
 
+    /// Like [`Watch::begins`], for a remote function.
+    fn begins_remotely(&self, call: &Call, attempt: &Attempt, cluster: &Cluster) -> Option<String> {
+        if !cluster.capabilities(here()).iter().any(|word| word == LARGE) {
+            return Some("its worker lacks the function's capability".into());
+        }
+        if self.saved_at(attempt, &result_of(&call.line)) < attempt.assigned {
+            return Some("its result was saved".into());
+        }
+
+        // The calls of a worker's earlier life may not have ended yet.
+        let causes = &cluster.causes;
+        let here_count = self.running.iter().filter(|other| other.node == here() && other.call.job == call.job).count();
+        if here_count > REMOTE_PIECES && !causes.touch(&NODE_FAULTS, Duration::ZERO, now()) {
+            return Some("its worker holds too many of the function's calls".into());
+        }
+        if self.helped.contains(call) && !causes.touch(&NODE_FAULTS, attempt.assigned, now()) {
+            return Some("a worker has made it, and nothing has failed".into());
+        }
+        None
+    }
+
     /// Returns the rule that is broken when this call begins, if any.
     fn begins(
         &self,
@@ -149,6 +180,10 @@ impl Watch {
         timeline: &Timeline,
         cluster: &Cluster,
     ) -> Option<String> {
+        if is_remote(attempt) {
+            return self.begins_remotely(call, attempt, cluster);
+        }
+
         let limit = attempt.spec.max_running_tasks;
         let causes = &cluster.causes;
         let is_repeated = !call.line.contains(FLAKY) && self.helped.contains(call);
@@ -162,10 +197,12 @@ impl Watch {
         let is_touched = |attempt: &Attempt| causes.touch(&NODE_FAULTS, attempt.assigned, now());
         let exceeds = |bound: u32, shares_bound: &dyn Fn(&Attempt) -> bool| {
             let callers = self.running.iter().filter_map(|running| attempt_of(&running.call, timeline));
+            let callers = callers.filter(|other| !is_remote(other));
             let counted = callers.filter(|other| other.is_running() && !is_touched(other) && shares_bound(other));
             bound > 0 && counted.count() > bound as usize
         };
-        let helpers_here = self.running.iter().filter(|running| running.node == here() && running.by_helper).count();
+        let takes_slot = |running: &&RunningCall| running.by_helper && !self.remote_jobs.contains(&running.call.job);
+        let helpers_here = self.running.iter().filter(|running| running.node == here()).filter(takes_slot).count();
 
         if self.saved_at(attempt, &result_of(&call.line)) < attempt.assigned {
             return Some("its result was saved".into());

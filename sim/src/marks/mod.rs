@@ -84,6 +84,8 @@ const MARKS: &[&str] = &[
     "a helper's result arrives",
     "a task waits for its helpers",
     "a piece returns from a silent helper",
+    "a remote function's result arrives",
+    "a remote call is offered again",
     "a job with a limit gets helpers",
     "maps divide a concurrency",
     "maps divide a rate",

@@ -168,6 +168,9 @@ impl Workload {
             submission.concurrency = concurrency;
         }
 
+        let may_be_remote = has_calls && features.is_new && features.has_large && concurrency == 0;
+        submission.is_remote = may_be_remote && submission.priority < 0;
+
         submission.step_needs = draw_step_needs(&mut roll, test, features);
         if is_saved {
             let folder = [user, name][roll(2)];
@@ -286,6 +289,8 @@ pub(crate) struct Submission {
     pub(super) format: Option<&'static str>,
     is_compressed: bool,
     needs_large: bool,
+    /// Whether its calls are made on workers with the capability `LARGE`.
+    pub(crate) is_remote: bool,
     pub(super) no_backups: bool,
     pub(super) max_running: u32,
     pub(super) concurrency: u32,
@@ -333,6 +338,7 @@ impl Submission {
             format: None,
             is_compressed: false,
             needs_large: false,
+            is_remote: false,
             no_backups: false,
             max_running: 0,
             concurrency: 0,
@@ -392,6 +398,9 @@ impl Submission {
 
         if let Some(format) = self.format {
             app.arguments.push(format!("--output-format={format}"));
+        }
+        if self.is_remote {
+            app.arguments.push(calls::REMOTE.into());
         }
         if self.has_secret {
             app.arguments.push(script::NEEDS_KEY.into());
@@ -457,6 +466,12 @@ impl Submission {
             max_running_tasks: self.max_running,
             concurrency: self.concurrency,
             step_needs: self.step_needs.clone(),
+            // The masters set the same, from the app.
+            remote_needs: if self.is_remote {
+                vec![api::RemoteNeeds { requires: vec![LARGE.into()] }]
+            } else {
+                Vec::new()
+            },
             max_attempts: self.max_attempts,
             read_ahead: self.read_ahead,
             secrets: if self.has_secret { vec![secret.into()] } else { Vec::new() },

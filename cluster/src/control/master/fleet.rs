@@ -105,6 +105,9 @@ pub(super) struct Worker {
     pub(super) next_proposal_at: Duration,
     /// The load in the worker's latest poll.
     pub(super) load: Option<gristmill_proto::v1::WorkerLoad>,
+    /// The remote functions whose calls wait on the worker, and those that it runs, as of its latest poll.
+    pub(super) backlogs: Vec<wire::RemoteBacklog>,
+    pub(super) services: Vec<wire::RemoteService>,
     /// Number of attempts that succeeded on the worker under this leader.
     pub(super) done: u64,
     /// Number of attempts that failed on the worker under this leader.
@@ -144,8 +147,12 @@ impl Worker {
         self.is_available(now) && self.attempts.len() < self.slots as usize + knob!(MAX_EXTRA_TASKS, 0, 1)
     }
 
+    pub(super) fn stays(&self) -> bool {
+        !self.draining && !self.retiring
+    }
+
     fn is_available(&self, now: Duration) -> bool {
-        let stays = !self.draining && !self.retiring;
+        let stays = self.stays();
         let is_trusted = !self.is_set_aside(now) && now >= self.paused_until;
         self.waiting_since.is_some() && stays && is_trusted && !self.runs_suspect()
     }
@@ -158,9 +165,20 @@ impl Worker {
         self.free == self.slots
     }
 
-    /// How long the worker has been idle; `None` while it runs a task.
+    /// Whether it runs a task or a remote function.
+    fn has_work(&self) -> bool {
+        !self.attempts.is_empty() || !self.services.is_empty()
+    }
+
+    /// The slots that its pool counts as busy. A remote function may use the whole worker.
+    pub(super) fn busy_slots(&self) -> u32 {
+        let attempts = u32::try_from(self.attempts.len()).unwrap_or(u32::MAX);
+        if self.services.is_empty() { attempts } else { attempts.max(self.slots) }
+    }
+
+    /// How long the worker has been idle; `None` while it has work.
     pub(super) fn idle_time(&self, now: Duration) -> Option<Duration> {
-        if !self.attempts.is_empty() {
+        if self.has_work() {
             return None;
         }
         self.idle_since.map(|since| now.saturating_sub(since))
@@ -247,6 +265,8 @@ impl Fleet {
             cancelling: BTreeSet::new(),
             next_proposal_at: Duration::ZERO,
             load: None,
+            backlogs: Vec::new(),
+            services: Vec::new(),
             done: 0,
             failed: 0,
             failed_tasks: BTreeMap::new(),
@@ -442,7 +462,7 @@ impl Fleet {
     pub(super) fn note_idle(&mut self, now: Duration) -> Vec<u64> {
         let mut retired = Vec::new();
         for (id, worker) in &mut self.workers {
-            if !worker.attempts.is_empty() {
+            if worker.has_work() {
                 worker.idle_since = None;
                 continue;
             }

@@ -5,7 +5,7 @@ use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 
 use super::fleet::Fleet;
-use super::scheduler::Scheduler;
+use super::scheduler::{ActiveJob, Scheduler};
 use crate::control::state::State;
 
 /// Maximum number of workers to which one request for help is forwarded.
@@ -30,18 +30,24 @@ pub(super) fn call_helpers(state: &State, scheduler: &Scheduler, fleet: &mut Fle
             let has_room = worker.answer.calls.len() < knob!(MAX_CALLS, 1, 2);
             has_room && worker.can_run(job.offer, &job.record.spec.requires)
         };
-        let call = wire::HelpCall {
-            cluster: state.cluster(),
-            job: job.record.id,
-            spec: job.spec.clone(),
-            address: info.address.clone(),
-            principal: job.record.principal.to_string(),
-        };
+        let call = call_to(&info.address, state, job);
 
         let idle = fleet.idle.iter().map(|(_, id)| *id);
         let helpers: Vec<u64> = idle.filter(can_help).take(knob!(MAX_CALLED, 1, 2)).collect();
         for helper in helpers {
             fleet.add_to_answer(helper, |answer| answer.calls.push(call.clone()));
         }
+    }
+}
+
+/// A request to help the attempts of a job on the worker with this address.
+pub(super) fn call_to(address: &str, state: &State, job: &ActiveJob) -> wire::HelpCall {
+    wire::HelpCall {
+        cluster: state.cluster(),
+        job: job.record.id,
+        spec: job.spec.clone(),
+        address: address.into(),
+        principal: job.record.principal.to_string(),
+        remote: 0,
     }
 }

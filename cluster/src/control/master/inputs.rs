@@ -9,6 +9,7 @@ use gristmill_proto::internal::v1 as wire;
 use super::deaths::{CRASH, SILENCE};
 use super::helpers::call_helpers;
 use super::pool::News;
+use super::remotes;
 use super::{Effect, Master};
 use crate::control::apply::Change;
 use crate::control::ids::Stage;
@@ -107,6 +108,7 @@ impl Master {
         self.polls().hold(poll);
         self.drainer().handle_draining(id, poll.draining);
         call_helpers(&self.state, &self.scheduler, &mut self.fleet, id, &poll.slow_jobs);
+        remotes::call_workers(&self.state, &self.scheduler, &mut self.fleet, id);
         if self.polls().has_new_segments(id) {
             self.fleet.answer_now(id);
         }

@@ -32,6 +32,7 @@ mod outbox;
 mod poll;
 pub mod pool;
 mod queries;
+mod remotes;
 mod reports;
 mod scheduler;
 mod sync;

@@ -7,6 +7,7 @@ use gristmill_engine::knob;
 use super::fleet::Fleet;
 use super::lifecycle::Lifecycle;
 use super::pool::Notices;
+use super::remotes;
 use super::scheduler::{ActiveJob, Scheduler};
 use crate::control::state::State;
 use crate::control::workers::{can_serve, suits};
@@ -55,6 +56,9 @@ impl Explainer<'_> {
         if let Some(missing) = self.missing_capabilities(id) {
             return Some(missing);
         }
+        if remotes::unreached(job, self.state, self.fleet).is_some() {
+            return None;
+        }
 
         let app = job.record.spec.app.as_ref()?;
         let requires = &job.record.spec.requires;
@@ -65,16 +69,20 @@ impl Explainer<'_> {
 
     /// Names the capabilities that a job requires, if no worker has them all.
     pub(super) fn missing_capabilities(&self, id: u64) -> Option<String> {
-        let requires = &self.scheduler.job(id)?.record.spec.requires;
-        if requires.is_empty() || self.fleet.iter().any(|(_, worker)| worker.suits(requires)) {
-            return None;
-        }
+        let job = self.scheduler.job(id)?;
+        let is_missing =
+            |requires: &&[String]| !requires.is_empty() && !self.fleet.iter().any(|(_, worker)| worker.suits(requires));
+        let mut needed = std::iter::once(&job.record.spec.requires[..]).chain(remotes::awaited(job, self.fleet));
+        let requires = needed.find(is_missing)?;
         Some(format!("the job needs a worker with {}, and there is none", requires.join(", ")))
     }
 
     pub(super) fn notices_of_workers(&self, id: u64) -> Vec<String> {
         let Some(job) = self.scheduler.job(id) else { return Vec::new() };
         let mut notices = Vec::new();
+        if let Some(name) = remotes::unreached(job, self.state, self.fleet) {
+            notices.push(format!("the workers of a function cannot reach worker {name}, whose tasks call it"));
+        }
         for (_, worker) in self.fleet.iter() {
             if let Some(why) = &worker.leave_reason
                 && self.scheduler.jobs_on(worker).contains(&id)
@@ -85,16 +93,19 @@ impl Explainer<'_> {
 
         // A job that a new leader holds back waits for workers too.
         let after_any_hold = Duration::MAX;
-        let waits = job.is_runnable(after_any_hold);
+        let mut awaited = remotes::awaited(job, self.fleet);
+        if job.is_runnable(after_any_hold) {
+            awaited.push(&job.record.spec.requires);
+        }
+
         let app = job.record.spec.app.clone().unwrap_or_default();
-        let requires = &job.record.spec.requires;
-        let serves = |problems: &Notices| match self.state.pool(&problems.pool) {
+        let serves = |problems: &Notices, requires: &[String]| match self.state.pool(&problems.pool) {
             Some(pool) => can_serve(pool, &app.name, &app.build, requires),
             None => problems.general || suits(&problems.capabilities, requires),
         };
 
         for problems in self.pool_notices {
-            if waits && serves(problems) {
+            if awaited.iter().any(|requires| serves(problems, requires)) {
                 notices.extend_from_slice(&problems.lines);
             }
         }

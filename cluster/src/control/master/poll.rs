@@ -12,6 +12,7 @@ use super::reports::MAX_REPORTS;
 use super::scheduler::Scheduler;
 use super::{Config, Effect, Now};
 use crate::control::ids::AttemptId;
+use crate::control::limits::SERVICES;
 use crate::control::state::State;
 
 /// Maximum number of entries that are read from a poll's `scratch_jobs`, the jobs that have files on the worker's disk.
@@ -51,6 +52,8 @@ impl Polls<'_> {
         worker.lease_until = self.now.mono + self.config.lease;
         worker.has_polled = true;
         worker.load = poll.load;
+        worker.backlogs = poll.backlogs.iter().take(SERVICES).copied().collect();
+        worker.services = poll.services.iter().take(SERVICES).cloned().collect();
 
         let drains_without_order = poll.draining && !worker.draining;
         worker.was_signalled |= drains_without_order;

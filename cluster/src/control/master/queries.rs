@@ -8,6 +8,7 @@ use gristmill_proto::v1::{JobEvent, JobStatus, WorkerLoad};
 
 use super::Master;
 use super::pool::{Demand, PodWorker};
+use super::remotes;
 use crate::control::history;
 use crate::control::ids::{AttemptId, Stage, TaskId};
 use crate::control::job::JobState;
@@ -157,10 +158,12 @@ impl Master {
         sizes.into_iter().chain(self.scheduler.collection_sizes()).collect()
     }
 
-    /// Tasks that wait for slots, by job. Tasks beyond a user's quota of running tasks are left out.
+    /// Tasks that wait for slots or for a remote function, by job. Tasks beyond a user's quota of running tasks are left out.
     pub fn demand(&self) -> Vec<Demand> {
         let max_early_reducers = self.fleet.max_early_reducers(self.config.early_percent);
-        self.scheduler.demand(self.state.access(), max_early_reducers, self.now.mono)
+        let mut demand = self.scheduler.demand(self.state.access(), max_early_reducers, self.now.mono);
+        demand.extend(remotes::demand(&self.scheduler, &self.fleet));
+        demand
     }
 
     /// Workers that run in pods.
@@ -171,7 +174,7 @@ impl Master {
             name: worker.name.clone(),
             uid: worker.uid.clone(),
             slots: worker.slots,
-            busy: u32::try_from(worker.attempts.len()).unwrap_or(u32::MAX),
+            busy: worker.busy_slots(),
             draining: worker.draining || worker.retiring,
             idle: worker.idle_time(self.now.mono),
         })

@@ -8,6 +8,7 @@ use super::fleet::Fleet;
 use super::notices::Explainer;
 use super::outbox::{Outbox, Proposal};
 use super::pool::Notices;
+use super::remotes;
 use super::scheduler::Scheduler;
 use super::{Config, Now};
 use crate::control::message::job_error;
@@ -80,9 +81,16 @@ impl Watchdog<'_> {
         Err(job_error(Reason::NoWorker, message, next_step))
     }
 
-    /// Whether a worker could start tasks of a job, or a draining one still finishes some.
+    /// Whether a worker could start tasks of a job, or a draining one still finishes some. The remote functions
+    /// for which they wait must have a worker too, which reaches them.
     fn is_served(&self, id: u64) -> bool {
         let Some(job) = self.scheduler.job(id) else { return false };
+        if remotes::unreached(job, self.state, self.fleet).is_some() {
+            return false;
+        }
+        if remotes::awaited(job, self.fleet).iter().any(|requires| !self.fleet.is_offered(job.offer, requires)) {
+            return false;
+        }
         if self.fleet.is_offered(job.offer, &job.record.spec.requires) {
             return true;
         }

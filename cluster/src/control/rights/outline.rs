@@ -68,6 +68,7 @@ fn spec(spec: api::JobSpec) -> api::JobSpec {
         concurrency: spec.concurrency,
         // Administrators choose the names of capabilities and secrets.
         requires: spec.requires,
+        remote_needs: spec.remote_needs,
         secrets: spec.secrets,
         ..Default::default()
     }
@@ -172,6 +173,9 @@ fn function(index: usize, figures: &api::FunctionFigures) -> api::FunctionFigure
         retried: figures.retried,
         failed: figures.failed,
         busy_ms: figures.busy_ms,
+        starved_ms: figures.starved_ms,
+        blocked_ms: figures.blocked_ms,
+        is_dedicated: figures.is_dedicated,
         duration_ms: figures.duration_ms,
         ..Default::default()
     }

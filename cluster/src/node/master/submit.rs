@@ -143,8 +143,8 @@ impl<E: MasterEnv> Submissions<'_, E> {
         }
     }
 
-    /// Fills in the fields that the app determines: the codec of the output, and the job's steps. Rejects jobs that are
-    /// certain to fail: invalid options, flags or steps, reserved names, an unknown app.
+    /// Fills in the fields that the app determines: the codec of the output, the job's steps and its remote functions.
+    /// Rejects jobs that are certain to fail: invalid options, flags or steps, reserved names, an unknown app.
     async fn complete_spec(&self, job: &mut api::JobSpec) -> Result<(), ApiError> {
         let app = job.app.clone().unwrap_or_default();
         let advice = Advice::SeeAppHelp.with_text(format!("see `gristmill run {} --help`", app.name));
@@ -174,11 +174,12 @@ impl<E: MasterEnv> Submissions<'_, E> {
         let env = self.env.clone();
         let build = move || {
             let built = env.apps().job(&app.name, &app.arguments, Files::Elsewhere);
-            built.map(|job| (job.compression(), job.graph(), job.output_format()))
+            built.map(|job| (job.compression(), job.graph(), job.output_format(), job.remote_requires()))
         };
         let built = self.env.blocking(build).await;
         let built = built.unwrap_or_else(|| Err("the app panicked while it read its flags".into()));
-        let (compression, graph, format) = built.map_err(invalid)?;
+        let (compression, graph, format, remotes) = built.map_err(invalid)?;
+        job.remote_needs = remotes.into_iter().map(|requires| api::RemoteNeeds { requires }).collect();
 
         if let (api::Compression::Unspecified, Some(kind)) = (job.compress(), compression) {
             job.set_compress(spec::codec(kind));

@@ -234,6 +234,8 @@ impl AttemptTable {
             scratch_jobs: self.scratch_jobs.iter().copied().collect(),
             draining: self.draining,
             slow_jobs: slow_jobs.into_iter().collect(),
+            backlogs: Vec::new(),
+            services: Vec::new(),
         }
     }
 

@@ -3,8 +3,8 @@
 //!
 //! `attempt_table` tracks the worker's attempts and does no I/O. `attempt` runs one attempt at a task. `shuffle`
 //! fetches segments of finished maps, and serves the segments of this worker. `apps` creates the apps of jobs and
-//! fetches their files, and `inputs` fetches the input of maps. `sharing` lets free slots help slow attempts. `meter`
-//! observes the engine, and `journal` saves the results of slow calls to user functions in the job's `checkpoint`.
+//! fetches their files, and `inputs` fetches the input of maps. `sharing` lets free slots help slow attempts,
+//! and runs remote functions. `meter` observes the engine, and `journal` saves the results of slow calls to user functions in the job's `checkpoint`.
 //! `waiter` lets both outlast an outage of the store.
 
 mod apps;
@@ -34,7 +34,7 @@ use prost::Message as _;
 
 use self::apps::AppCache;
 use self::attempt_table::{AttemptTable, Orders};
-use self::sharing::{Helpers, Owners};
+use self::sharing::{Helpers, Owners, Services};
 #[cfg(feature = "fuzz")]
 pub use self::shuffle::fuzz::run as fuzz_shuffle;
 use self::shuffle::{MapFiles, NotStored};
@@ -124,6 +124,7 @@ struct Inner<E: Env> {
     map_files: Arc<MapFiles>,
     owners: Owners,
     helpers: Helpers,
+    services: Services,
 }
 
 /// Plans that were read, by job and digest.
@@ -162,6 +163,7 @@ impl<E: Env> Worker<E> {
                 inputs,
                 owners: Owners::default(),
                 helpers: Helpers::default(),
+                services: Services::default(),
             }),
         }
     }
@@ -237,9 +239,10 @@ impl<E: Env> Worker<E> {
     /// The name and size of each in-memory collection in which the worker keeps data about jobs. Used to check for
     /// leaks: all sizes drop to 0 soon after all jobs have ended.
     pub fn collection_sizes(&self) -> Vec<(&'static str, usize)> {
-        let Inner { apps, owners, helpers, .. } = &*self.inner;
+        let Inner { apps, owners, helpers, services, .. } = &*self.inner;
         let plans = self.inner.plans().len();
-        vec![("plans", plans), ("apps", apps.len()), ("helped jobs", owners.len()), ("calls for help", helpers.len())]
+        let calls = helpers.len() + services.len();
+        vec![("plans", plans), ("apps", apps.len()), ("helped jobs", owners.len()), ("calls for help", calls)]
     }
 
     /// Answers [`Method::Fetch`] with segments of this worker.
@@ -323,7 +326,9 @@ impl<E: Env> Inner<E> {
                 return End::Stopped;
             }
 
-            let poll = proto::Poll { load: self.env.load(), ..self.attempts().poll() };
+            let backlogs = self.owners.take_backlogs();
+            let services = self.services.list();
+            let poll = proto::Poll { load: self.env.load(), backlogs, services, ..self.attempts().poll() };
             let wants_tasks = poll.free_slots > 0;
             let poll = Bytes::from(poll.encode_to_vec());
             let timeout = wait + knob!(NETWORK_DELAY, 1000, 3000);
@@ -413,12 +418,15 @@ impl<E: Env> Inner<E> {
             drop(E::Rt::spawn(async move { worker.attempt(incarnation, assignment, controls).await }));
         }
 
+        let (remote_calls, calls) = orders.calls.into_iter().partition(|call| call.remote > 0);
+        self.serve_remotes(incarnation, remote_calls);
+
         // A task that is suspected of killing workers must run alone, so stop all helpers. The leader sends no further
-        // calls for help while it runs.
+        // calls for help while it runs. Remote functions go on, because that task may need one.
         if runs_suspect {
             self.helpers.dismiss();
         } else {
-            self.follow_calls(incarnation, orders.calls);
+            self.follow_calls(incarnation, calls);
         }
 
         for task in orders.upload {

@@ -92,6 +92,8 @@ impl Worker {
         };
         wire::Poll {
             slow_jobs: Vec::new(),
+            backlogs: Vec::new(),
+            services: Vec::new(),
             load: None,
             incarnation,
             sequence: self.sequence,

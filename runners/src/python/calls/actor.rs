@@ -16,6 +16,7 @@ use serde_json::json;
 
 use super::bytes::Spill;
 use super::error::Error;
+use super::gpus;
 use super::group::{Group, Inbox, MAX_THREADS, POLL_INTERVAL, Phase, Slot, State};
 use super::wire::{self, Message};
 use crate::process::bell::Bell;
@@ -133,7 +134,7 @@ impl From<Error> for End {
     }
 }
 
-fn encode_failure(Failed { what, words }: Failed) -> Vec<u8> {
+pub(super) fn encode_failure(Failed { what, words }: Failed) -> Vec<u8> {
     json!({"what": what.as_str(), "advice": what.advice(), "words": words, "done": 0}).to_string().into()
 }
 
@@ -156,11 +157,12 @@ impl Actor<'_> {
     /// Runs an interpreter until it is closed. Takes the `spare` interpreter if there is one, and leaves its own there
     /// if tasks will need another instance. `count` is the maximum number of actors.
     fn run(&mut self, count: usize, spare: &mut Option<Interpreter>) -> Result<(), End> {
-        let Group { file, function, threads, .. } = self.group;
+        let Group { file, function, threads, limits, .. } = self.group;
         let threads = (threads.load(Ordering::Relaxed) / count).max(1);
+        let gpus = limits.gpus.and_then(|needed| needed.visible_to(self.number, gpus::of_machine(file)));
         let role = json!({
             "plan": file.plan_path(), "function": function, "number": self.number, "actors": count,
-            "threads": threads, "sets_threads": std::env::var_os(THREADS).is_none(),
+            "threads": threads, "sets_threads": std::env::var_os(THREADS).is_none(), "gpus": gpus,
         });
         frame::append(Down::Actor, &[role.to_string().as_bytes()], &mut self.unsent);
         let mut interpreter = match spare.take() {
@@ -264,13 +266,15 @@ impl Actor<'_> {
             inbox.post(Message { rows: MAX_THREADS as u32, ..Message::new(Topic::LacksThreads, &[]) });
         }
 
-        let mut attempts = Vec::new();
         for call in &work.calls {
-            wire::append_attempts(call, &mut attempts)?;
             self.running.insert(call.id, state.inboxes[&call.lane].clone());
         }
-        if !attempts.is_empty() {
-            frame::append(Down::Calls, &[&attempts], &mut self.unsent);
+
+        // An interpreter that makes calls in turn takes each frame for one call.
+        let calls_per_frame = if self.group.limits.calls.is_concurrent { usize::MAX } else { 1 };
+        for calls in work.calls.chunks(calls_per_frame) {
+            let write = |out: &mut Vec<u8>| calls.iter().try_for_each(|call| wire::append_attempts(call, out));
+            frame::append_with(Down::Calls, &mut self.unsent, write)?;
         }
         Ok(work.wake_at.map_or(Duration::MAX, |time| time.saturating_sub(now)))
     }

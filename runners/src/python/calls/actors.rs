@@ -5,15 +5,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use gristmill_engine::error::{CodeFailed, Error, Message};
 use gristmill_engine::job::Context;
+use gristmill_engine::job::sharing::Remote;
 use gristmill_engine::sync::lock;
 
 use super::group::{Group, POLL_INTERVAL, State};
-use super::relay;
+use super::{gpus, relay};
 use crate::python::interpreter::file::File;
 use crate::python::interpreter::reports::ReportedFailure;
 
 /// The task name that messages show for an actor.
 const NAME: &str = "an actor";
+/// The pieces that a worker holds for each actor of a remote function: one in the call, one that waits in the
+/// interpreter, and one on its way.
+const PIECES_PER_ACTOR: usize = 3;
 
 /// Dropping it ends the actors in the background.
 pub(crate) struct Actors {
@@ -27,12 +31,27 @@ impl Actors {
     pub(crate) fn new(file: &Arc<File>, map_function: &str) -> Self {
         let mut groups = Vec::new();
         for (function, limits) in file.flags.plan.iter().flat_map(|plan| &plan.actors).enumerate() {
-            let group = Group::new(file, function, limits, 1);
-            let spreads = !file.is_here && limits.spreads_in.iter().any(|name| name == map_function);
+            let mut limits = limits.clone();
+            limits.calls.looks_ahead = file.flags.attach.is_none();
+            let group = Group::new(file, function, &limits, 1);
+
+            let may_spread = !file.is_here && limits.remote.is_none();
+            let spreads = may_spread && limits.spreads_in.iter().any(|name| name == map_function);
             group.spreads.store(spreads, Ordering::Relaxed);
             groups.push(group);
         }
         Self { file: file.clone(), groups }
+    }
+
+    /// The groups that belong to [`File::remotes`].
+    fn remote_groups(&self) -> impl Iterator<Item = &Arc<Group>> {
+        self.groups.iter().filter(|group| group.limits.remote.is_some())
+    }
+
+    /// `None` if this machine's actors call the function.
+    pub(super) fn remote(&self, function: usize) -> Option<&Remote> {
+        let index = self.remote_groups().position(|group| group.function == function)?;
+        self.file.remotes.get(index).filter(|_| !self.file.is_here)
     }
 
     pub(crate) fn set_threads(&self, threads: usize) {
@@ -42,10 +61,32 @@ impl Actors {
         }
 
         for group in &self.groups {
-            group.threads.store(threads, Ordering::Relaxed);
-            let count = group.limits.interpreters.unwrap_or(threads).max(1);
-            lock(&group.state).dispatcher.set_max_interpreters(count);
+            if self.remote(group.function).is_none() {
+                self.set_actors(group, threads, threads);
+            }
         }
+    }
+
+    /// Returns the maximum number of actors. That is `by_default`, unless the function's options decide it.
+    fn set_actors(&self, group: &Group, threads: usize, by_default: usize) -> usize {
+        let for_gpus = group.limits.gpus.map(|needed| needed.actor_count(gpus::of_machine(&self.file)));
+        let count = group.limits.interpreters.or(for_gpus).unwrap_or(by_default).max(1);
+        group.threads.store(threads, Ordering::Relaxed);
+        lock(&group.state).dispatcher.set_max_interpreters(count);
+        count
+    }
+
+    /// Builds a remote function, and returns how many pieces keep its actors busy. If that fails, the first piece
+    /// builds it again, and takes the error to its task.
+    pub(crate) fn prepare_remote(&self, index: usize, slots: usize, context: &Context<'_>) -> usize {
+        let Some(group) = self.remote_groups().nth(index) else { return 1 };
+        let fills_slots = group.limits.remote.as_ref().is_some_and(|remote| remote.fills_slots);
+        let count = self.set_actors(group, slots, if fills_slots { slots } else { 1 });
+
+        if lock(&group.state).actors.is_empty() {
+            relay::prepare(group, context.stop);
+        }
+        count * PIECES_PER_ACTOR
     }
 
     /// Builds the functions that helpers may run. Returns whether all were built.
@@ -56,10 +97,10 @@ impl Actors {
     }
 
     /// Runs a piece that another task has offered to helpers, and returns the result.
-    pub(crate) fn compute(&self, piece: &[u8], stop: &AtomicBool) -> Option<Vec<u8>> {
+    pub(crate) fn compute(&self, piece: &[u8], is_remote: bool, stop: &AtomicBool) -> Option<Vec<u8>> {
         let (function, items) = piece.split_first_chunk()?;
         let group = self.groups.get(u32::from_le_bytes(*function) as usize)?;
-        relay::compute(group, items, stop)
+        relay::compute(group, items, is_remote, stop)
     }
 
     fn signal_end(&self, is_abandoned: bool) {

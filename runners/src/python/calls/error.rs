@@ -25,6 +25,12 @@ pub(crate) enum Error {
     WriteCheckpoint(io::Error),
     #[error("the function exceeded its time limit, and could not be interrupted")]
     Overdue,
+    #[error("a worker with the function's capabilities cannot run it: {0}")]
+    RemoteRefused(String),
+    #[error("{0} workers in turn have stopped responding during one call of the function")]
+    RemoteLost(u32),
+    #[error("the results of one call exceed {}, the limit for a function on other workers", Size(*.0 as u64))]
+    RemoteResult(usize),
 }
 
 impl From<Error> for Failed {

@@ -157,8 +157,9 @@ impl Group {
     pub(super) fn notify(&self, state: &State) {
         self.changed.notify_all();
 
-        // Only a concurrent actor can take calls while it waits for its interpreter.
-        if self.limits.calls.is_concurrent {
+        // Other actors take no calls while they wait for their interpreter.
+        let calls = &self.limits.calls;
+        if calls.is_concurrent || (calls.looks_ahead && calls.is_batched) {
             for slot in state.actors.values() {
                 slot.bell.ring();
             }

@@ -115,7 +115,7 @@ impl Lane<'_> {
         let mut wait = Duration::ZERO;
         match self.site {
             Site::Helpers => taken_back = self.wait_for_helpers(needed, reported)?,
-            Site::Actors => self.wait_for_actors(needed, reported)?,
+            Site::Actors | Site::Remote => self.wait_for_actors(needed, reported)?,
             Site::Caller | Site::Task => wait = self.take_own_calls(&mut attempts)?,
         }
 

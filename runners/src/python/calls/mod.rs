@@ -1,14 +1,16 @@
 //! Connects interpreters to the dispatcher, which decides when and where a function is called (`gristmill_dispatch`).
 //!
 //! A task submits items to a `lane`, and asks for their results. Each function has one dispatcher on this machine, in
-//! its `group`. The calls go to an `actor`, to helpers (`sharing`, `relay`), or back to the task's own interpreter. The
-//! interpreter that makes a call also has it saved in the task's `journal`.
+//! its `group`. The calls go to an `actor`, to helpers (`sharing`, `relay`), or back to the task's own interpreter.
+//! Those of a remote function all go to helpers, on workers that have its capabilities. The interpreter that makes a
+//! call also has it saved in the task's `journal`.
 
 mod actor;
 pub(crate) mod actors;
 mod bytes;
 mod closing;
 mod error;
+mod gpus;
 mod group;
 pub(crate) mod journal;
 mod lane;
@@ -108,13 +110,26 @@ impl<'c> Calls<'c> {
 
     fn open(&mut self, question: &Question) -> Result<Lane<'c>, Error> {
         let Actors { file, groups } = self.actors;
-        let Question { site, function, share, .. } = *question;
+        let Question { mut site, function, share, .. } = *question;
         let number = function as usize;
+        let mut offers = &file.offers;
+        if site == Site::Actors
+            && let Some(remote) = self.actors.remote(number)
+        {
+            site = Site::Remote;
+            offers = &remote.offers;
+        }
+
         let shared = groups.get(number).ok_or(Error::NoFunction(number));
         let group = match site {
             Site::Helpers => Group::new(file, number, &Limits::default(), 0),
             Site::Task => Group::new(file, number, &shared?.limits, 1),
             Site::Actors | Site::Caller => shared?.clone(),
+            Site::Remote => {
+                let mut limits = shared?.limits.clone();
+                limits.calls.is_remote = true;
+                Group::new(file, number, &limits, 0)
+            }
         };
 
         if site == Site::Actors
@@ -124,11 +139,11 @@ impl<'c> Calls<'c> {
             entry.insert(lock(&group.state).closing.begin_use());
         }
 
-        let has_helpers = site == Site::Helpers || group.spreads.load(Ordering::Relaxed);
+        let has_helpers = matches!(site, Site::Helpers | Site::Remote) || group.spreads.load(Ordering::Relaxed);
         let share = share.map(|(held, units)| Share { held, units });
         let mut lane = Lane::open(group, site, share, Owner::Here(self.entries.clone()));
         if has_helpers {
-            lane.sharing = Some(Sharing::new(&file.offers, lane.id, site, function, self.head.clone()));
+            lane.sharing = Some(Sharing::new(offers, lane.id, site, function, self.head.clone()));
         }
         Ok(lane)
     }

@@ -1,7 +1,7 @@
 //! Turns a lane's calls into pieces for helpers, and their results into reports.
 //!
 //! A piece begins with a byte for its [`Site`]. For `Helpers`, the frames of a small task follow (`task/helper.rs`).
-//! For `Actors`, the number of a function (32 bits) and items follow (`relay.rs`). A result is a line of JSON with the
+//! For `Actors` and `Remote`, the number of a function (32 bits) and items follow (`relay.rs`). A result is a line of JSON with the
 //! counters and messages, followed by `Save` and `Reports` frames. It is empty if the helper has failed.
 
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use gristmill_dispatch::{Call, CallId, Helpers, LaneId, Report, Returned};
 use gristmill_engine::job::sharing::Offers;
 use gristmill_engine::sync::lock;
 
+use super::actor;
 use super::bytes::Bytes;
 use super::error::Error;
 use super::group::{Group, Inbox};
@@ -22,6 +23,8 @@ use crate::python::interpreter::reports::Reported;
 pub(super) const MAX_RESULT: usize = 4 << 20;
 /// Once this many calls have failed on helpers, the function's calls go only to its own actors.
 const MAX_REFUSALS: u32 = 3;
+/// A call of a remote function fails its task once it has lost this many workers, because it may be what kills them.
+const MAX_LOSSES: u32 = 4;
 
 pub(super) struct Sharing<'s> {
     pub(super) helpers: Helpers<'s>,
@@ -31,11 +34,13 @@ pub(super) struct Sharing<'s> {
     head: Arc<[u8]>,
     /// The calls that helpers have returned without any result.
     pub(super) refusals: u32,
+    /// Whether the task has been told that a remote function cannot go on.
+    has_failed: bool,
 }
 
 impl<'s> Sharing<'s> {
     pub(super) fn new(offers: &'s Offers, lane: LaneId, site: Site, function: u32, head: Arc<[u8]>) -> Self {
-        Self { helpers: Helpers::new(offers, lane), site, function, head, refusals: 0 }
+        Self { helpers: Helpers::new(offers, lane), site, function, head, refusals: 0, has_failed: false }
     }
 
     /// Takes the helpers' results, and offers them more.
@@ -44,11 +49,19 @@ impl<'s> Sharing<'s> {
             self.accept(&returned, group, inbox, reported)?;
         }
 
+        let losses = self.helpers.take_losses();
+        if losses.is_some() && self.site != Site::Helpers {
+            reported.notes.push("repeats the calls of a helper that stopped responding".into());
+        }
+        if self.site == Site::Remote && losses >= Some(MAX_LOSSES) {
+            self.fail(Error::RemoteLost(MAX_LOSSES), inbox);
+        }
+        if self.has_failed {
+            return Ok(());
+        }
+
         let state = &mut *lock(&group.state);
         if self.site == Site::Actors {
-            if self.helpers.take_loss() {
-                reported.notes.push("repeats the calls of a helper that stopped responding".into());
-            }
             if self.refusals >= MAX_REFUSALS {
                 group.spreads.store(false, Ordering::Relaxed);
             }
@@ -63,13 +76,24 @@ impl<'s> Sharing<'s> {
         self.helpers.offer(&mut state.dispatcher, group.now(), encode)
     }
 
+    fn fail(&mut self, error: Error, inbox: &Inbox) {
+        inbox.post(Message::new(Topic::Broken, &actor::encode_failure(error.into())));
+        self.has_failed = true;
+    }
+
     fn accept(
         &mut self,
-        Returned { call, result }: &Returned,
+        Returned { call, result, refusal }: &Returned,
         group: &Group,
         inbox: &Inbox,
         reported: &mut Reported,
     ) -> Result<(), Error> {
+        if self.site == Site::Remote && result.is_empty() {
+            let reason = refusal.as_deref().unwrap_or("it has returned nothing");
+            self.fail(Error::RemoteRefused(reason.into()), inbox);
+            return Ok(());
+        }
+
         let report_len = memchr::memchr(b'\n', result).map_or(0, |end| end + 1);
         let (report, mut frames) = result.split_at(report_len);
         reported.add(serde_json::from_slice(report).unwrap_or_default());
@@ -84,6 +108,7 @@ impl<'s> Sharing<'s> {
             frames = &frames[frame.whole.len()..];
         }
 
+        self.has_failed |= messages.iter().any(|message| message.topic == Topic::Broken);
         if messages.is_empty() {
             inbox.post(Message::new(Topic::Lost, b"a helper exited, or returned too much data"));
         }
@@ -96,7 +121,7 @@ impl<'s> Sharing<'s> {
 
 fn encode_piece(site: Site, function: u32, head: &[u8], inbox: &Inbox, call: &Call<Bytes>) -> Result<Vec<u8>, Error> {
     let mut piece = vec![site as u8];
-    if site == Site::Actors {
+    if site != Site::Helpers {
         piece.extend_from_slice(&function.to_le_bytes());
         wire::append_items(call, inbox.has_journal(), &mut piece)?;
     } else {
@@ -112,7 +137,7 @@ fn report_all(call: CallId, messages: Vec<Message<'_>>, group: &Group, inbox: &I
     let dispatcher = &mut lock(&group.state).dispatcher;
     for message in messages {
         match message.topic {
-            Topic::Remarks | Topic::Lost => inbox.post(message),
+            Topic::Remarks | Topic::Lost | Topic::Broken => inbox.post(message),
             _ => dispatcher.report(call, message.to_report()?, group.now()),
         }
     }

@@ -21,6 +21,9 @@ pub(crate) enum Site {
     Caller,
     /// The task's own interpreter. It makes only the calls of this lane.
     Task,
+    /// The actors of other workers. The program chooses this in place of `Actors`.
+    #[serde(skip)]
+    Remote,
 }
 
 /// An `Ask` frame has the length of this JSON (32 bits), the JSON, and items. An item has its rows (32 bits), a byte
@@ -113,9 +116,9 @@ pub(super) fn append_items(call: &Call<Bytes>, is_saved: bool, out: &mut Vec<u8>
     Ok(())
 }
 
-/// Appends each attempt: the call's id (64 bits); a byte each for the step, the last resort, `may_retry` and
-/// `is_timed`; 32 bits each for `max_skips`, the retries, the first row, its index in the argument, the number of rows,
-/// and the length of the rest. The rest is the argument, and for a join the results.
+/// Appends each attempt: the call's id (64 bits); a byte each for the step, the last resort, `may_retry`, `is_timed`
+/// and `is_ahead`; 32 bits each for `max_skips`, the retries, the first row, its index in the argument, the number of
+/// rows, and the length of the rest. The rest is the argument, and for a join the results.
 pub(super) fn append_attempts(call: &Call<Bytes>, out: &mut Vec<u8>) -> Result<(), Error> {
     for attempt in &call.attempts {
         let (step, results) = match &attempt.step {
@@ -124,7 +127,13 @@ pub(super) fn append_attempts(call: &Call<Bytes>, out: &mut Vec<u8>) -> Result<(
             Step::Join(results) => (2, &results[..]),
         };
         out.extend_from_slice(&call.id.0.to_le_bytes());
-        out.extend([step, attempt.last_resort as u8, attempt.may_retry.into(), call.is_timed.into()]);
+        out.extend([
+            step,
+            attempt.last_resort as u8,
+            attempt.may_retry.into(),
+            call.is_timed.into(),
+            call.is_ahead.into(),
+        ]);
 
         let Range { start, end } = attempt.rows;
         for number in [call.max_skips, attempt.retries, start, start - attempt.first_row, end - start] {
@@ -218,6 +227,7 @@ impl<'m> Message<'m> {
                 failed(Failure::Skipped { result: first.into(), reason: String::from_utf8_lossy(second).into() })
             }
             Topic::Failed => failed(Failure::Fatal(first.into())),
+            Topic::Crashed => failed(Failure::Crashed(first.into())),
             Topic::Ended => Report::Ended { seconds: number },
             _ => return Err(Error::InvalidFrame),
         })

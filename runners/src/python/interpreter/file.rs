@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use gristmill_engine::error::Error;
 use gristmill_engine::job::Context;
-use gristmill_engine::job::sharing::Offers;
+use gristmill_engine::job::sharing::{Offers, Remote};
 use gristmill_engine::registry::Files;
 use gristmill_engine::runner::{AttemptError, Checkpoint};
 use gristmill_engine::sync::lock;
@@ -64,6 +64,8 @@ pub(crate) struct File {
     pub(crate) is_here: bool,
     pub(crate) notes: Notes,
     pub(crate) offers: Offers,
+    /// The functions that run on other workers than their tasks, in the order of the plan.
+    pub(crate) remotes: Vec<Remote>,
     pub(crate) checkpoint: Option<Checkpoint>,
     /// The saved calls of a Dataset with a checkpoint, from its first task on.
     pub(crate) library: OnceLock<Arc<Library>>,
@@ -118,12 +120,15 @@ impl File {
         let of_job_file = flags.checkpoint.as_ref().filter(|_| flags.plan.is_none());
         let opened = of_job_file.map(|folder| OpenedLog::new(&folder_in(folder, &flags)));
         let planned = flags.plan.clone().map(Defined::of_plan);
+        let remotes = flags.plan.iter().flat_map(|plan| &plan.actors).filter_map(|limits| limits.remote.as_ref());
+        let remotes = remotes.map(|remote| Remote { requires: remote.requires.clone(), ..Remote::default() }).collect();
         Ok(Self {
             installation,
             flags,
             is_here: matches!(files, Files::Here),
             notes: Notes::new(opened),
             offers: Offers::default(),
+            remotes,
             checkpoint,
             library: OnceLock::new(),
             interpreters,

@@ -63,9 +63,10 @@ fn read_folder(root: &Path, folder: &str, files: &mut Vec<(&str, &str)>) -> io::
 
 const EMBEDDED: Programs = package!(
     "": "__init__";
-    "_calls/": "__init__" "actor" "actors" "arguments" "attempts" "awaiting" "callee" "causes" "concurrent" "copies"
-        "direct" "file_events" "function" "helpers" "instances" "lane" "local_actor" "messages" "opened" "outcomes"
-        "partial" "responses" "retry_on" "row_actors" "row_results" "runs" "saved" "tables" "verdicts" "watch" "window";
+    "_calls/": "__init__" "actor" "actors" "ahead" "arguments" "attempts" "awaiting" "callee" "causes" "concurrent"
+        "copies" "direct" "file_events" "function" "helpers" "instances" "lane" "local_actor" "messages" "opened" "outcomes"
+        "partial" "responses" "retry_on" "row_actors" "row_results" "runs" "saved" "tables" "verdicts" "waits"
+        "watch" "window";
     "_checkpoint/": "__init__" "calls" "definitions" "file_states" "fingerprints" "guards" "library_state" "named_files"
         "observer" "observing" "openers" "records" "source_files" "task_files" "versions";
     "_client/": "__init__" "advice" "argument_types" "arrow_results" "attached" "call_counts" "cell_texts" "checkpoints"
@@ -87,9 +88,10 @@ const EMBEDDED: Programs = package!(
         "ends" "flows" "groups" "handover" "joins" "limits" "numbering" "ordering" "readings" "reshaping" "restoring" "row_loop" "saved_tables"
         "skipped" "sums" "surveys" "totals" "turns" "views";
     "_plan/": "__init__" "actions" "captions" "captures" "category_filters" "cells" "claims" "class_arguments" "explain"
-        "graph" "homes" "identities" "inference" "inspection" "jobs" "joining" "late_values" "limited" "lowering"
+        "gpus" "graph" "homes" "identities" "inference" "inspection" "jobs" "joining" "late_values" "limited" "lowering"
         "matching" "narrow_groups" "needs" "nodes" "orders" "origins" "physical" "planner" "probing" "reshaped"
-        "reshaping" "routes" "saving" "schema" "script_classes" "sent_values" "shipping" "stateful" "totals" "unsendable";
+        "reshaping" "routes" "saving" "schema" "script_classes" "sent_values" "shipping" "stateful" "totals" "unsendable"
+        "workers";
     "_script/": "__init__" "assignments" "bytecode" "context" "digests" "effects" "expressions" "failures" "garbage" "generators"
         "holdings" "known_libraries" "literals" "logs" "masking" "memory" "module_values" "modules" "off_path" "open_files" "process"
         "reach" "references" "scopes" "settings" "subscripts" "user_warnings" "values" "variables";

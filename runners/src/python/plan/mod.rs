@@ -30,7 +30,7 @@ pub(crate) use sort::{Descends, Sort, SortKeys};
 const MAX_ACTORS: usize = 256;
 
 /// The version of the plans that this build runs, as in `_worker/plan.py`.
-const VERSION: u32 = 18;
+const VERSION: u32 = 19;
 
 /// The value of `--plan`.
 #[derive(Clone, Debug, Deserialize)]
@@ -53,6 +53,9 @@ pub(crate) struct Plan {
     /// The functions with options.
     #[serde(default)]
     pub(crate) actors: Vec<Limits>,
+    /// The GPUs of a local job, as `CUDA_VISIBLE_DEVICES` names them.
+    #[serde(default)]
+    pub(crate) gpus: Vec<String>,
     /// If set, an unreadable record fails the job. Only records on which a function fails may be skipped.
     #[serde(default)]
     pub(crate) is_strict: bool,
@@ -138,6 +141,25 @@ pub(crate) struct Limits {
     /// Whether its calls may have their effect only in `close`, so that a crash loses finished calls.
     #[serde(default)]
     pub(crate) may_buffer: bool,
+    /// Set if it runs on other workers than its tasks.
+    pub(crate) remote: Option<Remote>,
+    /// Set if it needs GPUs.
+    pub(crate) gpus: Option<Gpus>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+pub(crate) struct Remote {
+    pub(crate) requires: Vec<String>,
+    /// Whether a worker has an actor for each slot by default, and not just one.
+    pub(crate) fills_slots: bool,
+}
+
+/// The functions of a step are packed onto a row of `row` GPUs. This one has `count` of them, from the index `first`.
+#[derive(Clone, Copy, Debug, Deserialize)]
+pub(crate) struct Gpus {
+    pub(crate) row: usize,
+    pub(crate) first: usize,
+    pub(crate) count: usize,
 }
 
 /// The name of a class, and a digest of its code and its arguments.

@@ -22,6 +22,9 @@ pub(super) fn functions(job: &api::JobStatus) -> Html {
                     p.notice { strong { (function.name) } ": " (error) }
                 }
             }
+            @if let Some(bottleneck) = figures.bottleneck() {
+                p { "So far, " (bottleneck) "." }
+            }
             @if !of_user.is_empty() {
                 (table(&of_user, total_ms))
             }
@@ -88,6 +91,9 @@ fn row(function: &Function, total_ms: u64) -> Html {
             td.number {
                 (percent(function, total_ms))
                 small { (duration(function.busy_ms)) }
+                @if let Some(shares) = function.shares() {
+                    small title="Starved: it waits for rows. Blocked: it waits for what follows it." { (shares.to_string()) }
+                }
             }
             @if function.has_counts() {
                 td.number { (grouped(function.rows_in)) }

@@ -12,7 +12,7 @@ use crate::workload::expect::As::Me;
 use crate::workload::{Stage, Submission};
 
 pub(super) fn all() -> Vec<Scenario> {
-    vec![concurrency(), task_quota(), small_job(), helpers(), rate(), deadly_task()]
+    vec![concurrency(), task_quota(), small_job(), helpers(), remote(), shared_remote(), rate(), deadly_task()]
 }
 
 /// The story of one job with these settings.
@@ -101,6 +101,36 @@ fn helpers() -> Scenario {
     };
     let scenario = one_job("helpers", set).job(with_calls(1, 4, 4));
     scenario.knob("TICK", 100).knob("INTERVAL", 300).reaches("a helper's result arrives")
+}
+
+/// Two maps hand their calls to one of the two workers that may make them, in several messages each.
+fn remote() -> Scenario {
+    let set = |job: &mut Submission| {
+        job.checkpoint = Some("saved/calls".into());
+        job.no_backups = true;
+        job.is_remote = true;
+    };
+    let scenario = one_job("remote", set).job(with_calls(2, 2, 2)).plan(|plan| plan.workers = 4);
+    scenario.knob("TICK", 100).knob("MAX_BYTES", 10).knob("SMALL", 0).reaches("a remote function's result arrives")
+}
+
+/// The maps of two jobs hold all slots, also on the one worker that may make their calls. Both jobs end.
+fn shared_remote() -> Scenario {
+    let story = |stage: Stage| async move {
+        let mut first = stage.submission(0, "out/first");
+        let mut second = stage.submission(0, "out/second");
+        first.is_remote = true;
+        second.is_remote = true;
+        let mut user = stage.user(0).await;
+        let mut other = stage.user(1).await;
+
+        stage.begin();
+        join(user.run("first", &first), other.run("second", &second)).await;
+    };
+
+    let scenario =
+        Scenario::new("shared-remote", story).job(with_calls(1, 2, 2)).plan(|plan| plan.users = 2).only_races();
+    scenario.knob("TICK", 100).knob("SMALL", 0).reaches("a remote function's result arrives")
 }
 
 /// Three maps pace their calls by two shares of a rate, so one share passes on.

@@ -22,6 +22,9 @@ use gristmill_server::boot::WorkerPart;
 const MIN_MEMORY: u64 = 256 << 20;
 
 const HEADING: &str = "User code";
+/// The capability that functions with `num_gpus` require.
+#[cfg(feature = "scripts")]
+const GPU: &str = "gpu";
 
 // Not a doc comment, because clap would use it as the help text of the command.
 #[derive(clap::Args)]
@@ -45,6 +48,10 @@ struct CodeFlags {
     #[cfg(feature = "scripts")]
     #[arg(long, value_name = "PATH", help_heading = HEADING)]
     sandbox_device: Vec<std::path::PathBuf>,
+    /// GPUs for functions with num_gpus, as CUDA_VISIBLE_DEVICES names them, such as 0,1; adds the capability gpu
+    #[cfg(feature = "scripts")]
+    #[arg(long, value_name = "IDS", value_delimiter = ',', value_parser = super::nodes::capability, help_heading = HEADING)]
+    gpus: Vec<String>,
     /// Maximum bytes that a task's program may write to its folder
     #[cfg(feature = "scripts")]
     #[arg(long, value_name = "SIZE", default_value = "10GiB", help_heading = HEADING)]
@@ -101,9 +108,15 @@ pub(super) fn worker_apps(
         private: isolation::private_paths(matches).into_iter().map(|private| private.path).collect(),
         memory,
         devices: all_devices(&flags.sandbox_device)?,
+        gpus: flags.gpus.clone(),
         scratch: flags.code_scratch.0.min(shared_scratch.unwrap_or(u64::MAX)),
         shared_scratch,
     };
+
+    #[cfg(feature = "scripts")]
+    if !flags.gpus.is_empty() && !part.capabilities.iter().any(|word| word == GPU) {
+        part.capabilities.push(GPU.into());
+    }
 
     #[cfg(feature = "scripts")]
     let is_pod = !part.uid.is_empty();

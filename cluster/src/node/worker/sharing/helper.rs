@@ -20,7 +20,7 @@ use prost::Message as _;
 use super::{HEARTBEAT, LEASE, MAX_BYTES};
 use crate::node::env::Env;
 use crate::node::paths;
-use crate::node::rpc::{Method, Net as _};
+use crate::node::rpc::{CallError, Method, Net as _};
 use crate::node::worker::Inner;
 
 /// Maximum number of help requests that a worker queues.
@@ -59,13 +59,15 @@ struct Roster {
 }
 
 /// A running helper.
-struct Helper<E: Env> {
+pub(super) struct Helper<E: Env> {
     worker: Arc<Inner<E>>,
-    request: wire::HelpRequest,
+    pub(super) request: wire::HelpRequest,
     /// Whether this helper is counted in `Roster::running`.
     has_slot: bool,
     /// Set to abort the piece that this helper is computing.
     stop: Arc<AtomicBool>,
+    /// Set once a request has not got through.
+    pub(super) is_cut_off: AtomicBool,
 }
 
 impl<E: Env> Inner<E> {
@@ -84,9 +86,17 @@ impl<E: Env> Inner<E> {
             roster.last += 1;
             let request = wire::HelpRequest { incarnation, helper: roster.last, ..Default::default() };
             let stop = roster.stops.entry(request.helper).or_default().clone();
-            let helper = Helper { worker: self.clone(), request, has_slot: true, stop };
+            let helper = Helper { worker: self.clone(), request, has_slot: true, stop, is_cut_off: false.into() };
             drop(E::Rt::spawn(helper.run()));
         }
+    }
+
+    /// A helper that takes no slot, and that no suspect dismisses.
+    pub(super) fn helper_without_slot(self: &Arc<Self>, request: wire::HelpRequest) -> Helper<E> {
+        let mut roster = lock(&self.helpers.0);
+        roster.last += 1;
+        let request = wire::HelpRequest { helper: roster.last, ..request };
+        Helper { worker: self.clone(), request, has_slot: false, stop: Arc::default(), is_cut_off: false.into() }
     }
 
     fn free_slots(&self) -> u32 {
@@ -157,25 +167,13 @@ impl<E: Env> Helper<E> {
                 break;
             }
 
-            let wire::Piece { ticket, content } = self.send(call, State::Asks, result).await?;
+            let wire::Piece { ticket, content, .. } = self.send(call, State::Asks, result).await?;
             if ticket == 0 {
                 return Some(());
             }
 
             self.request.ticket = ticket;
-            let mut work = std::pin::pin!(self.offload(&job, move |code, context| code.compute(&content, context)));
-            let computed = loop {
-                let heartbeat = E::Rt::sleep(knob!(HEARTBEAT, 100, 500));
-                if let Select2::First(computed) = E::Rt::select2(work.as_mut(), heartbeat).await {
-                    break computed.unwrap_or_default();
-                }
-                let answer = self.send(call, State::Computes, Bytes::new()).await;
-                if answer.is_none() {
-                    self.stop.store(true, Relaxed);
-                    work.await;
-                    return None;
-                }
-            };
+            let computed = self.compute(call, &job, content).await?;
             result = if computed.len() <= knob!(MAX_BYTES, 40, 60) { computed.into() } else { Bytes::new() };
         }
 
@@ -183,7 +181,24 @@ impl<E: Env> Helper<E> {
         Some(())
     }
 
-    fn offload<T: Send + 'static, F: FnOnce(&dyn Sharing, &Context<'_>) -> T + Send + 'static>(
+    /// Computes a piece, and renews its lease meanwhile. Returns `None` if the owner no longer wants the result.
+    pub(super) async fn compute(&self, call: &wire::HelpCall, job: &Arc<dyn Job>, piece: Bytes) -> Option<Vec<u8>> {
+        let mut work = std::pin::pin!(self.offload(job, move |code, context| code.compute(&piece, context)));
+        loop {
+            let heartbeat = E::Rt::sleep(knob!(HEARTBEAT, 100, 500));
+            if let Select2::First(computed) = E::Rt::select2(work.as_mut(), heartbeat).await {
+                return Some(computed.unwrap_or_default());
+            }
+            let answer = self.send(call, State::Computes, Bytes::new()).await;
+            if answer.is_none() {
+                self.stop.store(true, Relaxed);
+                work.await;
+                return None;
+            }
+        }
+    }
+
+    pub(super) fn offload<T: Send + 'static, F: FnOnce(&dyn Sharing, &Context<'_>) -> T + Send + 'static>(
         &self,
         job: &Arc<dyn Job>,
         work: F,
@@ -205,12 +220,15 @@ impl<E: Env> Helper<E> {
     }
 
     /// Sends a request to the owner. Returns `None` if the call fails or the owner wants this helper to stop.
-    async fn send(&self, call: &wire::HelpCall, state: State, result: Bytes) -> Option<wire::Piece> {
+    pub(super) async fn send(&self, call: &wire::HelpCall, state: State, result: Bytes) -> Option<wire::Piece> {
         let request = wire::HelpRequest { state: state.into(), result, ..self.request.clone() }.encode_to_vec();
         let mut answers =
             self.worker.env.net().fetch(&call.address, Method::Help, request.into(), knob!(LEASE, 1500, 3000));
-        let answer = answers.next().await?.ok()?;
-        wire::Piece::decode(answer).ok()
+        let answer = answers.next().await?;
+        if matches!(answer, Err(CallError::NotSent(_) | CallError::Unknown(_))) {
+            self.is_cut_off.store(true, Relaxed);
+        }
+        wire::Piece::decode(answer.ok()?).ok()
     }
 }
 
