@@ -64,7 +64,7 @@ def by_gristmill(job: str, path: str, out: str) -> None:
     import gristmill as gm
 
     files = gm.read_files(path)
-    options = {"format": "numpy", "interpreters": MODELS}
+    options: dict[str, Any] = {"format": "numpy", "interpreters": MODELS}
     if job == "images":
         answers = files.map(image_row).map_batches(classify.ResNet, size=classify.BATCH, **options)
     else:

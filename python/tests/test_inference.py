@@ -119,6 +119,7 @@ def built_on(name: str) -> list[str]:
     [
         ([{"num_gpus": 1}, {"num_gpus": 1}], ["4", "6"], ["5", "7"]),
         ([{"num_gpus": 0.5}, {"num_gpus": 0.5, "interpreters": 1}], ["4", "5", "6", "7"], ["4"]),
+        ([{"num_gpus": 1, "interpreters": 3}, {"num_gpus": 1}], ["4", "5", "6"], ["7"]),
         ([{"num_gpus": 3}, {"num_gpus": 0.1}], ["4,5,6"], ["7"]),
     ],
 )
@@ -135,6 +136,21 @@ def test_each_interpreter_sees_its_own_gpus(
     # A function that keeps up with its rows starts no further interpreters.
     assert built_on("first") == first
     assert built_on("second") == second[: len(built_on("second"))]
+
+
+class Kept:
+    def __init__(self) -> None:
+        self.gpu = os.environ["CUDA_VISIBLE_DEVICES"]
+
+    def __call__(self, _: object) -> str:
+        return self.gpu
+
+
+def test_a_kept_model_moves_when_another_needs_its_gpu() -> None:
+    rows = gm.from_list([1])
+    with gm.local(gpus=[0, 1]):
+        assert rows.map(Kept, num_gpus=1, keep=True).collect() == ["0"]
+        assert rows.map(abs, num_gpus=1).map(Kept, num_gpus=1, keep=True).collect() == ["1"]
 
 
 def test_too_few_gpus_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -300,3 +300,27 @@ def test_a_lost_worker_of_a_model_repeats_only_its_calls_in_flight(cluster: Clus
 
     # A worker holds three batches for each interpreter.
     assert 40 < first_run <= 43 and len(calls) == first_run
+
+
+@pytest.mark.slow
+def test_a_model_passes_over_a_broken_worker_and_finishes_its_calls_on_one_that_drains(cluster: Cluster) -> None:
+    class Picky(Remote):
+        def __init__(self, tell: Callable[[object], str]) -> None:
+            if worker() == "second":
+                raise OSError("no device")
+            super().__init__(tell)
+
+    cluster.add("second", "--capability=gpu", "--capability=reserved")
+    third = cluster.add("third", "--capability=gpu", "--capability=reserved")
+    calls: list[str] = []
+
+    def answer(text: str) -> None:
+        if text.startswith("call"):
+            calls.append(text)
+            subprocess.run([PROGRAM, "worker", "drain", "third", f"--at={cluster.at}"], timeout=60, check=True)
+            time.sleep(2)
+
+    with cluster.connect():
+        rows = gm.from_list([7], parts=1).map(lambda number: (number, b""))
+        assert rows.map_batches(Picky, args=[cluster.service(answer)], require="gpu").collect() == [(7, b"")]
+    assert calls == ["call third/None 7"] and third.wait(60) == 0

@@ -35,7 +35,7 @@ fn with_remote_function() -> (World, u64, usize, Vec<usize>) {
 }
 
 fn service(job: u64, is_ready: bool) -> wire::RemoteService {
-    wire::RemoteService { job, remote: 1, is_ready, unreachable: Vec::new() }
+    wire::RemoteService { job, remote: 1, is_ready, ..Default::default() }
 }
 
 /// Has a worker poll, and returns the number of workers that are called for a remote function.

@@ -210,12 +210,12 @@ impl<P: Payload> Dispatcher<P> {
     /// The calls of a step, and of a full lane.
     fn serial_sizes(&self, helpers: usize) -> (usize, usize) {
         let step = self.estimates.calls_at_once(helpers);
-        let rounds = if helpers > 0 {
-            ROUNDS_WITH_HELPERS
-        } else if self.estimates.is_measured {
-            ROUNDS
-        } else {
+        let rounds = if !self.estimates.is_measured {
             1
+        } else if helpers > 0 {
+            ROUNDS_WITH_HELPERS
+        } else {
+            ROUNDS
         };
         (step, step * rounds * (self.max_interpreters.max(1) + helpers))
     }

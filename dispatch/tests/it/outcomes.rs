@@ -197,6 +197,21 @@ fn a_remote_call_is_offered_until_a_helper_makes_it() {
 }
 
 #[test]
+fn many_helpers_get_one_call_each_until_the_size_of_a_result_is_known() {
+    let offers = Offers::default();
+    offers.set_helpers(6);
+    let (mut dispatcher, lane) = dispatcher_with(0, 0);
+    offer(&mut Helpers::new(&offers, lane), &mut dispatcher);
+
+    let mut submitted = 0;
+    while !dispatcher.demand(lane).is_full {
+        dispatcher.submit(lane, Item { argument: String::new(), rows: 1, is_saved: false });
+        submitted += 1;
+    }
+    assert_eq!(submitted, 7);
+}
+
+#[test]
 fn a_halved_batch_is_saved_as_one_call() {
     let settings = Settings { is_batched: true, skips: true, ..concurrent(4) };
     let (machine, _) = run(settings, 2, 4, rows_with(12, 6, Row { errors: ALWAYS, ..Row::default() }));

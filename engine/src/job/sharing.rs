@@ -38,13 +38,21 @@ pub trait Sharing: Sync {
     }
 
     /// Like [`Sharing::prepare_helper`], for the remote function with this index, on a worker with this many `slots`.
-    /// Returns how many pieces the worker should hold at once.
     ///
     /// # Errors
     /// Fails if this worker cannot run the job's code.
-    fn prepare_remote(&self, _index: usize, slots: usize, _: &Path, _: &Context<'_>) -> Result<usize, Error> {
-        Ok(slots)
+    fn prepare_remote(&self, _index: usize, slots: usize, _: &Path, _: &Context<'_>) -> Result<Prepared, Error> {
+        Ok(Prepared { pieces: slots, is_built: true })
     }
+}
+
+/// A remote function on one of its workers.
+#[derive(Clone, Copy, Debug)]
+pub struct Prepared {
+    /// How many pieces the worker should hold at once.
+    pub pieces: usize,
+    /// If not, a piece builds it again, and has the error as its result.
+    pub is_built: bool,
 }
 
 /// A function that runs on other workers than the tasks that call it.

@@ -939,6 +939,9 @@ pub struct RemoteService {
     /// The addresses of workers with a backlog that it has lately failed to reach.
     #[prost(string, repeated, tag = "4")]
     pub unreachable: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Building the function has failed.
+    #[prost(bool, tag = "5")]
+    pub is_broken: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Running {
@@ -1219,6 +1222,9 @@ pub struct HelpCall {
     /// As in a RemoteBacklog. 0: idle slots may help.
     #[prost(uint32, tag = "6")]
     pub remote: u32,
+    /// No worker is better suited, so one that cannot build the function takes a call, and returns its error.
+    #[prost(bool, tag = "7")]
+    pub is_last_resort: bool,
 }
 /// An attempt to start.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

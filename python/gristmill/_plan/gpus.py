@@ -15,23 +15,28 @@ from gristmill._plan import physical
 TOLERANCE = 1e-9
 
 
-def packed(functions: Sequence[Function]) -> list[physical.Gpus]:
-    """The place of each function. A fraction goes onto the first GPU that has room for it."""
-    loads: list[float] = []
-    firsts = []
-    for function in functions:
-        share = min(function.gpus, 1)
-        with_room = (index for index, load in enumerate(loads) if load + share <= 1 + TOLERANCE)
-        first = next(with_room, len(loads))
-        if first == len(loads):
-            loads += [0] * math.ceil(function.gpus)
-        for index in range(first, first + math.ceil(function.gpus)):
-            loads[index] += share
-        firsts.append(first)
+def take(loads: list[float], gpus: float) -> int:
+    """Returns the first of the GPUs that it takes. A fraction takes the first with room for it."""
+    share = min(gpus, 1)
+    with_room = (index for index, load in enumerate(loads) if load + share <= 1 + TOLERANCE)
+    first = next(with_room, len(loads))
+    if first == len(loads):
+        loads += [0] * math.ceil(gpus)
+    for index in range(first, first + math.ceil(gpus)):
+        loads[index] += share
+    return first
 
+
+def packed(functions: Sequence[Function]) -> list[physical.Gpus]:
+    """The places of each function. A row has all its `interpreters`, or by default one."""
+    loads: list[float] = []
+    places = [
+        [take(loads, function.gpus) for _ in range(function.interpreters or 1)]
+        for function in functions
+    ]
     return [
-        physical.Gpus(row=len(loads), first=first, count=math.ceil(function.gpus))
-        for function, first in zip(functions, firsts)
+        physical.Gpus(row=len(loads), firsts=firsts, count=math.ceil(function.gpus))
+        for function, firsts in zip(functions, places)
     ]
 
 
@@ -48,9 +53,7 @@ def check_room(functions: Sequence[Function], available: int) -> None:
             code=2,
         )
 
-    row = packed(functions)[0]["row"]
-    shares = sum(function.gpus * (function.interpreters or 1) for function in functions)
-    needed = max(row, math.ceil(shares - TOLERANCE))
+    needed = packed(functions)[0]["row"]
     if needed > available:
         raise UsageError(
             f"{names}: the interpreters need {needed} GPUs at once, but there are {available}; "

@@ -120,7 +120,7 @@ class Gpus(TypedDict):
     """`Gpus`: a function's place on the row of GPUs that its step needs."""
 
     row: int
-    first: int
+    firsts: list[int]
     count: int
 
 

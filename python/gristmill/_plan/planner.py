@@ -496,11 +496,20 @@ class Planner:
                     groups.setdefault((step, workers), []).append(function)
         return list(groups.values())
 
+    def gpu_places(self, on_cluster: bool) -> dict[int, physical.Gpus]:
+        """By the `id` of each function with `num_gpus`."""
+        places: dict[int, physical.Gpus] = {}
+        for group in self.gpu_groups(by_workers=on_cluster):
+            places.update(zip(map(id, group), gpus.packed(group)))
+        return places
+
     @functools.cached_property
     def instances(self) -> dict[int, str]:
         """A digest of the class, arguments and files of each function with `keep`, by number."""
         from gristmill._plan.shipping import pickled
 
+        # An instance stays on its GPUs, so it is rebuilt if it gets others.
+        all_places = [self.gpu_places(on_cluster) for on_cluster in (False, True)]
         digests = {}
         for n, function in enumerate(self.functions_with_options()):
             if function.is_kept:
@@ -509,7 +518,8 @@ class Planner:
                     function.arguments,
                     function.concurrency,
                     function.interpreters,
-                    function.gpus and (function.gpus, self.gpu_ids),
+                    [places.get(id(function)) for places in all_places],
+                    function.gpus and self.gpu_ids,
                     *named_files.digests_of(function.depends_on),
                     pickled=pickled,
                 )
@@ -517,10 +527,7 @@ class Planner:
 
     def actors(self, on_cluster: bool) -> Iterator[physical.Limits]:
         """Yields the limits of each function with options."""
-        places: dict[int, physical.Gpus] = {}
-        for group in self.gpu_groups(by_workers=on_cluster):
-            places.update(zip(map(id, group), gpus.packed(group)))
-
+        places = self.gpu_places(on_cluster)
         for n, function in enumerate(self.functions_with_options()):
             kept = None
             if function.is_kept:

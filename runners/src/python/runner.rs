@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use gristmill_engine::app::Format;
 use gristmill_engine::error::{Error, Message};
-use gristmill_engine::job::sharing::{Offers, Remote, Sharing};
+use gristmill_engine::job::sharing::{Offers, Prepared, Remote, Sharing};
 use gristmill_engine::job::{Context, Job, Observer};
 use gristmill_engine::mem::digest::Digest;
 use gristmill_engine::operators::Chain;
@@ -532,7 +532,13 @@ impl Sharing for Functions {
         &self.file.remotes
     }
 
-    fn prepare_remote(&self, index: usize, slots: usize, folder: &Path, context: &Context<'_>) -> Result<usize, Error> {
+    fn prepare_remote(
+        &self,
+        index: usize,
+        slots: usize,
+        folder: &Path,
+        context: &Context<'_>,
+    ) -> Result<Prepared, Error> {
         let needs_interpreter = false;
         self.file.load(folder, needs_interpreter, context)?;
         Ok(self.actors.prepare_remote(index, slots, context))

@@ -14,7 +14,7 @@ use gristmill_dispatch::{
     CallId, Dispatcher, Failure, Helpers, Item, LaneId, Outcome, Rate, Report, Returned, Settings, Share,
 };
 use gristmill_engine::error::Error;
-use gristmill_engine::job::sharing::{Offers, Remote, Sharing};
+use gristmill_engine::job::sharing::{Offers, Prepared, Remote, Sharing};
 use gristmill_engine::job::{Context, Job, Journal};
 use gristmill_engine::registry::{Entry, Files};
 use gristmill_engine::runner::{Attempt, AttemptError, Counters, Failed, Input, Runner, Session, Stage};
@@ -165,8 +165,8 @@ impl Sharing for Calls {
         &self.remotes
     }
 
-    fn prepare_remote(&self, _: usize, _: usize, _: &Path, _: &Context<'_>) -> Result<usize, Error> {
-        Ok(REMOTE_PIECES)
+    fn prepare_remote(&self, _: usize, _: usize, _: &Path, _: &Context<'_>) -> Result<Prepared, Error> {
+        Ok(Prepared { pieces: REMOTE_PIECES, is_built: true })
     }
 }
 

@@ -49,5 +49,6 @@ pub(super) fn call_to(address: &str, state: &State, job: &ActiveJob) -> wire::He
         address: address.into(),
         principal: job.record.principal.to_string(),
         remote: 0,
+        is_last_resort: false,
     }
 }

@@ -100,8 +100,10 @@ impl Drainer<'_> {
             needed.extend(job.maps_on(id).map(|map| (job.id, map)));
         }
 
+        // A remote function takes no further calls on a worker that drains, but finishes those that it has.
         let Some(worker) = self.fleet.get_mut(id) else { return };
-        if needed.is_empty() && !has_tasks {
+        let has_calls = !worker.services.is_empty() && now < finish_by;
+        if needed.is_empty() && !has_tasks && !has_calls {
             let drained = Action::WorkerDrained(wire::WorkerDrained { incarnation: id });
             return self.propose_about(id, drained);
         }

@@ -44,8 +44,18 @@ pub(super) fn call_workers(state: &State, scheduler: &Scheduler, fleet: &mut Fle
     for function @ (job_id, remote) in functions {
         let Some(job) = scheduler.job(job_id) else { continue };
         let is_limited = state.access().quota(&job.record.principal).cores > 0 || job.record.spec.max_running_tasks > 0;
-        let call = wire::HelpCall { remote, ..call_to(&info.address, state, job) };
-        for worker in choose_workers(fleet, job, function, &info.address, is_limited) {
+        let is_usable = |worker: &Worker| {
+            let is_broken = service_of(worker, function).is_some_and(|service| service.is_broken);
+            !is_broken && reaches(worker, function, &info.address)
+        };
+
+        // If none is usable, all try, so that the task gets their error.
+        let mut able = able_workers(fleet, job, remote);
+        let is_last_resort = !able.iter().any(|(_, worker)| is_usable(worker));
+        able.retain(|(_, worker)| is_last_resort || is_usable(worker));
+
+        let call = wire::HelpCall { remote, is_last_resort, ..call_to(&info.address, state, job) };
+        for worker in choose_workers(fleet, able, function, is_limited) {
             let has_room = |worker: &Worker| worker.answer.calls.len() < knob!(MAX_CALLS, 1, 2);
             if fleet.get(worker).is_some_and(has_room) {
                 fleet.add_to_answer(worker, |answer| answer.calls.push(call.clone()));
@@ -66,12 +76,7 @@ fn reaches(worker: &Worker, function: Function, address: &str) -> bool {
 
 /// The workers that run a function, and further ones until there is a slot for each attempt that waits. A job without
 /// a limit gets twice as many workers as have built the function, so a short job loads its model on few.
-fn choose_workers(fleet: &Fleet, job: &ActiveJob, function: Function, owner: &str, is_limited: bool) -> Vec<u64> {
-    let mut able = able_workers(fleet, job, function.1);
-    // If none reaches the owner, all keep trying.
-    if able.iter().any(|(_, worker)| reaches(worker, function, owner)) {
-        able.retain(|(_, worker)| reaches(worker, function, owner));
-    }
+fn choose_workers(fleet: &Fleet, mut able: Vec<(u64, &Worker)>, function: Function, is_limited: bool) -> Vec<u64> {
     able.sort_by_key(|(id, worker)| (service_of(worker, function).is_none(), worker.services.len(), *id));
 
     let attempts = waiting_attempts(fleet).get(&function).copied().unwrap_or(0);

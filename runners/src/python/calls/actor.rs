@@ -159,7 +159,7 @@ impl Actor<'_> {
     fn run(&mut self, count: usize, spare: &mut Option<Interpreter>) -> Result<(), End> {
         let Group { file, function, threads, limits, .. } = self.group;
         let threads = (threads.load(Ordering::Relaxed) / count).max(1);
-        let gpus = limits.gpus.and_then(|needed| needed.visible_to(self.number, gpus::of_machine(file)));
+        let gpus = limits.gpus.as_ref().and_then(|needed| needed.visible_to(self.number, gpus::of_machine(file)));
         let role = json!({
             "plan": file.plan_path(), "function": function, "number": self.number, "actors": count,
             "threads": threads, "sets_threads": std::env::var_os(THREADS).is_none(), "gpus": gpus,

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use gristmill_engine::error::{CodeFailed, Error, Message};
 use gristmill_engine::job::Context;
-use gristmill_engine::job::sharing::Remote;
+use gristmill_engine::job::sharing::{Prepared, Remote};
 use gristmill_engine::sync::lock;
 
 use super::group::{Group, POLL_INTERVAL, State};
@@ -69,24 +69,22 @@ impl Actors {
 
     /// Returns the maximum number of actors. That is `by_default`, unless the function's options decide it.
     fn set_actors(&self, group: &Group, threads: usize, by_default: usize) -> usize {
-        let for_gpus = group.limits.gpus.map(|needed| needed.actor_count(gpus::of_machine(&self.file)));
+        let for_gpus = group.limits.gpus.as_ref().map(|needed| needed.actor_count(gpus::of_machine(&self.file)));
         let count = group.limits.interpreters.or(for_gpus).unwrap_or(by_default).max(1);
         group.threads.store(threads, Ordering::Relaxed);
         lock(&group.state).dispatcher.set_max_interpreters(count);
         count
     }
 
-    /// Builds a remote function, and returns how many pieces keep its actors busy. If that fails, the first piece
-    /// builds it again, and takes the error to its task.
-    pub(crate) fn prepare_remote(&self, index: usize, slots: usize, context: &Context<'_>) -> usize {
-        let Some(group) = self.remote_groups().nth(index) else { return 1 };
+    /// Builds a remote function, unless it has actors already.
+    pub(crate) fn prepare_remote(&self, index: usize, slots: usize, context: &Context<'_>) -> Prepared {
+        let Some(group) = self.remote_groups().nth(index) else { return Prepared { pieces: 1, is_built: false } };
         let fills_slots = group.limits.remote.as_ref().is_some_and(|remote| remote.fills_slots);
         let count = self.set_actors(group, slots, if fills_slots { slots } else { 1 });
 
-        if lock(&group.state).actors.is_empty() {
-            relay::prepare(group, context.stop);
-        }
-        count * PIECES_PER_ACTOR
+        let has_actors = !lock(&group.state).actors.is_empty();
+        let is_built = has_actors || relay::prepare(group, context.stop);
+        Prepared { pieces: count * PIECES_PER_ACTOR, is_built }
     }
 
     /// Builds the functions that helpers may run. Returns whether all were built.

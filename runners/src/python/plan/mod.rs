@@ -154,11 +154,12 @@ pub(crate) struct Remote {
     pub(crate) fills_slots: bool,
 }
 
-/// The functions of a step are packed onto a row of `row` GPUs. This one has `count` of them, from the index `first`.
-#[derive(Clone, Copy, Debug, Deserialize)]
+/// The functions of a step are packed onto a row of `row` GPUs. Each actor of this one has `count` of them.
+#[derive(Clone, Debug, Deserialize)]
 pub(crate) struct Gpus {
     pub(crate) row: usize,
-    pub(crate) first: usize,
+    /// The index of the first GPU, for each of the actors that a row has.
+    pub(crate) firsts: Vec<usize>,
     pub(crate) count: usize,
 }
 

@@ -2,7 +2,7 @@
 //! pieces from all workers on which calls wait, in turn. They hold a fixed number of pieces, however many workers ask.
 
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use gristmill_engine::job::Job;
+use gristmill_engine::job::sharing::Prepared;
 use gristmill_engine::knob;
 use gristmill_engine::sync::lock;
 use gristmill_proto::internal::v1 as wire;
@@ -43,10 +44,15 @@ struct Service {
     /// A request for each worker whose attempts call the function. The next to be asked is first.
     owners: VecDeque<wire::HelpCall>,
     is_ready: bool,
+    /// Whether building the function has failed. It then stays, so that the leader knows, and serves only as the last
+    /// resort.
+    is_broken: bool,
+    /// Set when the first helper ends. The others must not go on without it.
+    is_ending: bool,
     /// The helpers that are talking to an owner. The others stay until these are done, since an owner may be added.
     busy_helpers: usize,
-    /// The addresses of the owners that it has lately failed to reach.
-    unreachable: BTreeSet<String>,
+    /// The addresses of the owners that it has lately failed to reach, each with its number of failures.
+    unreachable: BTreeMap<String, u64>,
 }
 
 /// What a helper of a service does next.
@@ -69,17 +75,18 @@ impl Services {
             job,
             remote,
             is_ready: service.is_ready,
-            unreachable: service.unreachable.iter().cloned().collect(),
+            is_broken: service.is_broken,
+            unreachable: service.unreachable.keys().cloned().collect(),
         };
         services.iter().map(listed).collect()
     }
 
     fn next_turn(&self, function: Function) -> Turn {
         let mut services = lock(&self.0);
-        let Some(service) = services.get_mut(&function) else { return Turn::End };
+        let Some(service) = services.get_mut(&function).filter(|service| !service.is_ending) else { return Turn::End };
         let Some(owner) = service.owners.pop_front() else {
-            let is_needed = service.busy_helpers > 0 || !service.unreachable.is_empty();
-            return if is_needed { Turn::Pause } else { Turn::End };
+            service.is_ending = service.busy_helpers == 0 && service.unreachable.is_empty() && !service.is_broken;
+            return if service.is_ending { Turn::End } else { Turn::Pause };
         };
 
         service.owners.push_back(owner.clone());
@@ -100,16 +107,17 @@ impl<E: Env> Inner<E> {
         let mut services = lock(&self.services.0);
         for call in calls {
             let has_room = services.len() < SERVICES;
-            let owners = match services.entry((call.job, call.remote)) {
-                Entry::Occupied(entry) => &mut entry.into_mut().owners,
+            let service = match services.entry((call.job, call.remote)) {
+                Entry::Occupied(entry) => entry.into_mut(),
                 Entry::Vacant(entry) if has_room => {
                     drop(E::Rt::spawn(self.clone().run_service(incarnation, call.clone())));
-                    &mut entry.insert(Service::default()).owners
+                    entry.insert(Service::default())
                 }
                 Entry::Vacant(_) => continue,
             };
-            if !owners.iter().any(|owner| owner.address == call.address) {
-                owners.push_back(call);
+            let is_known = service.owners.iter().any(|owner| owner.address == call.address);
+            if !is_known && (call.is_last_resort || !service.is_broken) {
+                service.owners.push_back(call);
             }
         }
     }
@@ -121,10 +129,16 @@ impl<E: Env> Inner<E> {
         let request = wire::HelpRequest { cluster, job, remote, incarnation, ..Default::default() };
 
         let prepared = self.prepare_service(&call, &request).await;
-        self.services.change(function, |service| service.is_ready = prepared.is_ok());
+        self.services.change(function, |service| {
+            service.is_ready = prepared.as_ref().is_ok_and(|(_, prepared)| prepared.is_built);
+            service.is_broken = !service.is_ready;
+            if service.is_broken {
+                service.owners.clear();
+            }
+        });
         self.has_report.raise();
 
-        let helpers = prepared.as_ref().map_or(1, |(_, pieces)| *pieces);
+        let helpers = prepared.as_ref().map_or(1, |(_, prepared)| prepared.pieces.max(1));
         let job = prepared.map(|(job, _)| job);
         join_all((0..helpers).map(|_| self.fetch_pieces(&request, &job))).await;
 
@@ -132,12 +146,12 @@ impl<E: Env> Inner<E> {
         self.has_report.raise();
     }
 
-    /// Returns the job's app and the number of pieces to hold at once, or why this worker cannot run the function.
+    /// Returns the job's app and the state of the function, or why this worker cannot run the job's code.
     async fn prepare_service(
         self: &Arc<Self>,
         call: &wire::HelpCall,
         request: &wire::HelpRequest,
-    ) -> Result<(Arc<dyn Job>, usize), String> {
+    ) -> Result<(Arc<dyn Job>, Prepared), String> {
         let spec = JobSpec::decode(call.spec.clone()).map_err(|e| e.to_string())?;
         let is_current = || self.attempts().has_job(call.job);
         let app = self.apps.get(call.job, &spec, &call.principal, is_current).await;
@@ -148,8 +162,8 @@ impl<E: Env> Inner<E> {
         let folder = self.env.scratch().place(paths::CODE);
         let helper = self.helper_without_slot(request.clone());
         let prepared = helper.offload(&job, move |code, context| code.prepare_remote(index, slots, &folder, context));
-        let pieces = prepared.await.ok_or("the app has panicked")?.map_err(|e| e.to_string())?;
-        Ok((job, pieces.max(1)))
+        let prepared = prepared.await.ok_or("the app has panicked")?.map_err(|e| e.to_string())?;
+        Ok((job, prepared))
     }
 
     /// The work of one helper of a service.
@@ -169,7 +183,11 @@ impl<E: Env> Inner<E> {
 
             helper.request.is_hurried = owner_count > 1;
             let served = self.serve_piece(&mut helper, &owner, job).await;
-            self.services.change(function, |service| service.busy_helpers -= 1);
+            self.services.change(function, |service| {
+                service.busy_helpers -= 1;
+                // What has caused the refusal may pass, so the next call gets a new service.
+                service.is_ending |= job.is_err() && served == Some(true);
+            });
             self.note_reach(function, &owner.address, helper.is_cut_off.load(Relaxed));
             if served.is_none() || helper.is_cut_off.load(Relaxed) {
                 // The owner asks again if it still has calls.
@@ -185,24 +203,28 @@ impl<E: Env> Inner<E> {
         }
     }
 
+    /// An owner counts as unreachable until it is reached, or [`UNREACHABLE_FOR`] after the last failure.
     fn note_reach(self: &Arc<Self>, function: Function, address: &str, is_cut_off: bool) {
-        let mut is_news = false;
-        self.services.change(function, |Service { unreachable, .. }| {
-            is_news = if is_cut_off { unreachable.insert(address.into()) } else { unreachable.remove(address) };
-        });
-        if !is_news {
+        let mut services = lock(&self.services.0);
+        let Some(Service { unreachable, .. }) = services.get_mut(&function) else { return };
+        if !is_cut_off {
+            unreachable.remove(address);
             return;
         }
 
+        let failures = unreachable.entry(address.into()).or_default();
+        *failures += 1;
+        let failures = *failures;
+        drop(services);
         self.has_report.raise();
-        if is_cut_off {
-            let worker = self.clone();
-            let address = address.to_string();
-            drop(E::Rt::spawn(async move {
-                E::Rt::sleep(knob!(UNREACHABLE_FOR, 5000, 20_000)).await;
-                worker.services.change(function, |service| drop(service.unreachable.take(&address)));
-            }));
-        }
+
+        let worker = self.clone();
+        let address = address.to_string();
+        drop(E::Rt::spawn(async move {
+            E::Rt::sleep(knob!(UNREACHABLE_FOR, 5000, 20_000)).await;
+            let is_expired = |other: &String, count: &mut u64| *other == address && *count == failures;
+            worker.services.change(function, |service| service.unreachable.retain(|a, n| !is_expired(a, n)));
+        }));
     }
 
     fn may_serve(&self, request: &wire::HelpRequest) -> bool {
