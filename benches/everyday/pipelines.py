@@ -157,9 +157,9 @@ def by_daft(job: str, path: str, out: str) -> None:
         answers = rows.select("path", label(daft.col("image")).alias("label"))
     else:
         cut = daft.func(return_dtype=types.list(types.string()))(embed.pieces)
-        vector = with_model(
-            embed.Embed, vectors, types.embedding(types.float32(), 384), embed.BATCH
-        )
+        # With the type `embedding`, Daft would build the model in two threads at once, which fails.
+        floats = types.fixed_size_list(types.float32(), 384)
+        vector = with_model(embed.Embed, vectors, floats, embed.BATCH)
         rows = files.select("path", cut(content).alias("text")).explode("text")
         answers = rows.with_column("vector", vector(daft.col("text")))
     answers.write_parquet(out)

@@ -38,7 +38,7 @@ def saving_of(planner, *arguments):
     if not calls:
         return saving
     name, n = calls[-1]
-    (imported_key,), _ = saving.imports[name].get(n, ([None], False))
+    (imported_key,), *_ = saving.imports[name].get(n, ([None], False))
     print(json.dumps([saving.call_identities[name][n][0], imported_key, saving.tasks["fingerprints"][name]]), flush=True)
     os._exit(0)
 
