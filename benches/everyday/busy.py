@@ -34,9 +34,11 @@ PROGRAM = os.environ.get("GRISTMILL_PROGRAM", "gristmill")
 Calls = dict[float, list[float]]
 
 
-def prepare(row: dict[str, Any], row_bytes: int) -> dict[str, Any]:
+def prepare(row: dict[str, Any], row_bytes: int, is_timed: bool) -> dict[str, Any]:
+    """A checkpoint would not know a row again that has the time in it."""
     time.sleep(PREPARE_SECONDS)
-    return {"id": row["id"], "ready": time.time(), "data": np.full(row_bytes, 7, "uint8")}
+    ready = time.time() if is_timed else np.inf
+    return {"id": row["id"], "ready": ready, "data": np.full(row_bytes, 7, "uint8")}
 
 
 class Model:
@@ -117,7 +119,7 @@ def run(place: str, files: int, row_bytes: int, stack: contextlib.ExitStack) -> 
         if place == "kill":
             threading.Thread(target=kill_midway, args=(calls, at, workers), daemon=True).start()
 
-    rows = gm.read_parquet("in").map(lambda row: prepare(row, row_bytes))
+    rows = gm.read_parquet("in").map(lambda row: prepare(row, row_bytes, is_timed=place != "kill"))
     address = receiver.getsockname()
     answers = rows.map_batches(
         Model, args=[address], size=BATCH, format="numpy", interpreters=1, pool="gpu"
@@ -129,12 +131,12 @@ def run(place: str, files: int, row_bytes: int, stack: contextlib.ExitStack) -> 
     is_exact = [row["id"] for row in result.output.collect()] == list(range(ROWS))
     starts, ready, sizes, ends = np.array(sorted(calls.values())).T
     busy_seconds = (ends - starts)[ends > 0].sum()
-    print(
-        f"{place}, {files} files, {row_bytes} bytes: "
-        f"busy {busy_seconds / (ends.max() - starts[0]):.1%}, "
-        f"first call {starts[0] - ready.min():.2f} s after its batch, {len(calls)} calls, "
-        f"{sizes.sum() - ROWS:.0f} rows repeated, {seconds:.1f} s, exact: {is_exact}"
-    )
+    print(f"{place}, {files} files, {row_bytes} bytes: {seconds:.1f} s, exact: {is_exact}")
+    if place == "kill":
+        print(f"{len(calls)} calls, {sizes.sum() - ROWS:.0f} rows repeated")
+    else:
+        print(f"busy {busy_seconds / (ends.max() - starts[0]):.1%}")
+        print(f"first call {starts[0] - ready.min():.2f} s after its batch")
 
 
 def main(place: str, files: str, row_bytes: str) -> None:
