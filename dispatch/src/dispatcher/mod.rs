@@ -55,7 +55,7 @@ struct Interpreter {
     /// Its paced calls that have not started. It gets no more until then, or they would all start together.
     unstarted: usize,
     has_suspect: bool,
-    /// Whether a call has not succeeded whole. It then gets no call ahead until it has ended all others.
+    /// Set when one of its calls fails or ends unfinished. It then gets no batch in advance until it is idle again.
     has_stumbled: bool,
     /// Set while a time limit runs.
     silent_since: Option<Duration>,

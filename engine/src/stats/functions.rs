@@ -132,7 +132,7 @@ impl Figures {
         lines
     }
 
-    /// Says what the other functions wait for, and what to raise. `None` if nothing stands out.
+    /// Names the function or the input that limits the job, with advice. `None` if no single one does.
     pub fn bottleneck(&self) -> Option<String> {
         let measured = || self.0.iter().filter_map(|function| Some((function, function.shares()?)));
         let (_, first) = measured().next()?;

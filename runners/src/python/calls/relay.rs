@@ -15,7 +15,7 @@ use super::wire::{self, Message, Site};
 use crate::python::frame::{self, NO_LANE, Topic, Up};
 use crate::python::interpreter::reports::Reported;
 
-/// Maximum bytes of the results of a remote function's calls that travel together.
+/// Maximum bytes that a remote function may return for one piece.
 const MAX_REMOTE_RESULT: usize = 1 << 30;
 
 /// Builds an instance in advance, so that no task has to wait while a helper loads a model. Returns whether it has one.

@@ -6,7 +6,7 @@
 //! always compute a piece itself, so nothing here is retried.
 //!
 //! The pieces of a remote function go the same way, but to a `service` on a worker with its capabilities. Their owner
-//! waits for that, and keeps asking for one.
+//! cannot compute them, so it keeps asking the leader for a service.
 
 mod helper;
 mod owner;

@@ -38,7 +38,7 @@ impl Owners {
         lock(&self.0).len()
     }
 
-    /// The remote functions whose calls wait here, for a poll.
+    /// Lists, for the next poll, the remote functions whose calls no other worker has fetched yet.
     pub(crate) fn take_backlogs(&self) -> Vec<wire::RemoteBacklog> {
         let mut backlogs = Vec::new();
         for (&job, owner) in lock(&self.0).iter_mut() {
