@@ -3,10 +3,17 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use gristmill_engine::knob;
+
 use crate::call::{Attempt, Item, Part, Payload, Position, Step};
 
 /// Maximum bytes of a lane's arguments and results. Only its oldest item may exceed that.
-pub(crate) const MAX_BYTES: usize = 64 << 20;
+const LANE_BYTES: usize = 64 << 20;
+
+/// The bytes of arguments and results at which a lane is full.
+pub fn max_lane_bytes() -> usize {
+    knob!(LANE_BYTES, 40, 200)
+}
 /// Bytes of results that are taken at once.
 const TAKEN_BYTES: usize = 2 << 20;
 /// Maximum bytes of results that are joined. No checkpoint saves more for one call.
@@ -168,7 +175,7 @@ impl<P: Payload> Lane<P> {
         let oldest = self.entries.front().map(|entry| entry.number);
         let attempts = self.ready.range(from..).map(|(_, attempt)| attempt);
         attempts.take_while(move |attempt| {
-            let has_room = self.result_bytes <= MAX_BYTES || Some(attempt.item) == oldest;
+            let has_room = self.result_bytes <= max_lane_bytes() || Some(attempt.item) == oldest;
             has_room && self.failed_at.is_none_or(|failed_at| attempt.position() < failed_at)
         })
     }

@@ -20,5 +20,5 @@ pub use call::{Attempt, Call, CallId, Failure, Item, LaneId, LastResort, Outcome
 pub use dispatcher::{Demand, Dispatcher, Work};
 pub use failures::TooManyFailures;
 pub use helpers::{Helpers, Returned};
-pub use lane::Results;
+pub use lane::{Results, max_lane_bytes};
 pub use settings::{Rate, Settings, Share};

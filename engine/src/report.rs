@@ -63,6 +63,8 @@ pub trait Journal: Send + Sync {
     /// # Errors
     /// Fails if the entry cannot be stored.
     fn append(&self, entry: &[u8]) -> std::io::Result<()>;
+    /// Stores the entries so far without waiting for more. Call it after work that is dearer than a write.
+    fn hurry(&self) {}
 }
 
 /// The folder of a cluster's store that holds a job's checkpoint. Names are relative to it. All methods block.

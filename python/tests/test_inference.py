@@ -93,6 +93,17 @@ def test_only_a_function_that_needs_its_task_ends_a_step(capsys: pytest.CaptureF
     ]
 
 
+@pytest.mark.parametrize("checkpoint", [None, "kept"])
+def test_batches_are_full_across_the_ends_of_tasks(checkpoint: str | None) -> None:
+    os.mkdir("photos")
+    for number in range(50):
+        Path(f"photos/{number:02}").write_bytes(bytes(200_000))
+
+    sizes = gm.read_files("photos").map(len).map_batches(lambda rows: [len(rows)], size=16, pool="gpu")
+    with gm.local(checkpoint=checkpoint):
+        assert sizes.collect() == [16, 16, 16, 2]
+
+
 class Device:
     """Waits until all its instances are built, and adds the GPUs that it sees to each row."""
 

@@ -48,6 +48,8 @@ pub(crate) struct Call {
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum CallEvent {
+    /// The attempt has read the call's line, and holds it until the result is kept.
+    IsSubmitted,
     Begins {
         is_helper: bool,
     },

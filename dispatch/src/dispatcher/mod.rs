@@ -12,7 +12,7 @@ use crate::call::{Attempt, CallId, Item, LaneId, Outcome, Part, Payload, Step};
 use crate::estimates::Estimates;
 use crate::failures::Failures;
 use crate::gate::Gate;
-use crate::lane::{Lane, MAX_BYTES, Results};
+use crate::lane::{Lane, Results, max_lane_bytes};
 use crate::settings::{Settings, Share};
 pub use cutting::Work;
 
@@ -195,7 +195,7 @@ impl<P: Payload> Dispatcher<P> {
         let is_full = lane.is_some_and(|lane| {
             let expected_bytes = (lane.calls as f64 * estimates.result_bytes) as usize;
             let bytes = lane.argument_bytes.saturating_add(expected_bytes.max(lane.result_bytes));
-            lane.calls >= max_calls || (lane.len() > 1 && bytes > MAX_BYTES)
+            lane.calls >= max_calls || (lane.len() > 1 && bytes > max_lane_bytes())
         });
 
         // The rows of a run are neither paced nor timed.

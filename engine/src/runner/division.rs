@@ -12,6 +12,8 @@ use crate::task::plan::MAX_RANGES;
 
 /// Maximum bytes per map task if the job sets the number of tasks: the size of Hadoop's blocks.
 const BLOCK: u64 = 128 << 20;
+/// Maximum bytes up to which a task grows to fill a batch of files. A worker fetches them all before it maps one.
+const MAX_BATCH_BYTES: u64 = 256 << 20;
 
 /// Settings for the division of the input into map tasks. Without any, the engine chooses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -79,6 +81,9 @@ pub enum Layout {
     /// Like `Divided`, but neighbouring small files share a task. Its [`Session`](super::Session) is notified when the
     /// next file begins.
     JoinsFiles,
+    /// Like `JoinsFiles`, for files that are one record each. A task has a multiple of this many, so that its last
+    /// batch is full.
+    FillsBatches(usize),
     /// Concatenates the datasets of a pass, and cuts them into tasks of even size. The number of tasks is either given,
     /// or derived from the total size.
     Even(Pass, Option<u32>),
@@ -96,6 +101,8 @@ impl Layout {
         match self {
             Self::Divided => divided,
             Self::JoinsFiles => joined(divided, inputs, bytes),
+            Self::FillsBatches(_) if inputs.iter().any(|(_, len)| len.is_none()) => joined(divided, inputs, bytes),
+            Self::FillsBatches(files) => in_batches(divided, *files, bytes),
             Self::Even(pass, tasks) => even(&in_order(pass, inputs), *tasks, bytes),
             Self::Overlapping(pass, tasks) => {
                 let inputs = in_order(pass, inputs);
@@ -150,6 +157,31 @@ fn joined(divided: Vec<Vec<Split>>, inputs: &[Listed<'_>], bytes: u64) -> Vec<Ve
                 room = small_len.map(|len| bytes - len);
             }
         }
+    }
+    tasks
+}
+
+/// Joins whole files. A task ends with the first batch of `batch_files` files that brings it to `bytes`.
+fn in_batches(divided: Vec<Vec<Split>>, batch_files: usize, bytes: u64) -> Vec<Vec<Split>> {
+    let batch_files = batch_files.clamp(1, MAX_RANGES);
+    let mut tasks = Vec::new();
+    let mut task: Vec<Split> = Vec::new();
+    let mut task_bytes = 0;
+    for split in divided.into_iter().flatten() {
+        let len = split.end - split.start;
+        let is_large = task_bytes >= bytes || task.len() + batch_files > MAX_RANGES;
+        let is_complete = is_large && task.len().is_multiple_of(batch_files);
+        if !task.is_empty() && (is_complete || task_bytes + len > MAX_BATCH_BYTES) {
+            tasks.push(std::mem::take(&mut task));
+            task_bytes = 0;
+        }
+
+        task.push(split);
+        task_bytes += len;
+    }
+
+    if !task.is_empty() {
+        tasks.push(task);
     }
     tasks
 }
@@ -215,6 +247,19 @@ mod tests {
         let each = (0..).zip(inputs).map(|(input, (_, len))| vec![Split { input, start: 0, end: len.unwrap_or(0) }]);
         let expected = "0:0-2 1:0-0 2:0-2 3:0-2 4:0-2 | 5:0-1 | 6:0-3 | 7:0-1 | 8:0-0 | 9:0-1";
         assert_eq!(shown(joined(each.collect(), &inputs, 8)), expected);
+    }
+
+    #[test]
+    fn tasks_end_with_a_batch_of_files_unless_they_get_too_large() {
+        let files_of_tasks = |count: u32, len: u64, batch_files: usize, bytes: u64| {
+            let each = (0..count).map(|input| vec![Split { input, start: 0, end: len }]);
+            Vec::from_iter(in_batches(each.collect(), batch_files, bytes).iter().map(Vec::len))
+        };
+        assert_eq!(files_of_tasks(10, 5, 4, 8), [4, 4, 2]);
+        assert_eq!(files_of_tasks(10, 5, 4, 21), [8, 2]);
+        assert_eq!(files_of_tasks(5000, 0, 1000, 8), [4000, 1000]);
+        assert_eq!(files_of_tasks(5, MAX_BATCH_BYTES / 2, 4, 8), [2, 2, 1]);
+        assert_eq!(files_of_tasks(2, MAX_BATCH_BYTES * 2, 4, 8), [1, 1]);
     }
 
     #[test]

@@ -63,6 +63,7 @@ class Route(TypedDict, total=False):
     doubted_columns: list[str]
     trusts_keys: bool
     keeps_tasks: bool
+    batch_files: int
 
 
 def doubts_in(chain: Sequence[Operator]) -> Route:

@@ -33,7 +33,7 @@ from gristmill._plan.graph import (
     flows_of,
     sampled_from,
 )
-from gristmill._plan.routes import calls_no_function, route_into, route_of
+from gristmill._plan.routes import batch_to_fill, calls_no_function, route_into, route_of
 from gristmill._plan.workers import Workers, shared_by, workers_for
 
 # Maximum steps of a job, and maximum sources of a step. They match engine/src/graph/mod.rs.
@@ -86,6 +86,13 @@ def is_union(flow: Flow) -> bool:
 
 def draws(chain: Sequence[Operator]) -> bool:
     return any(operator.uses_random_numbers for operator in chain)
+
+
+def has_record_per_file(origin: Files | Stored | None) -> bool:
+    """Open files do not count: no helper can take them, so they need many tasks."""
+    if not isinstance(origin, Files):
+        return False
+    return origin.format == "whole" and not origin.settings.get("opens_files")
 
 
 def description_of(join: JoinRows) -> physical.Join:
@@ -591,8 +598,13 @@ class Planner:
             routes[name].update(physical.doubts_in(chain))
         for number, step in enumerate(self.described):
             for index, source in enumerate(step["sources"]):
+                name = f"{number}/{index}"
                 if source["name"] in self.whole_parts:
-                    routes[f"{number}/{index}"]["keeps_tasks"] = True
+                    routes[name]["keeps_tasks"] = True
+
+                size = batch_to_fill(self.chains[name], self.saves_calls)
+                if size and has_record_per_file(self.inputs.get(source["name"])):
+                    routes[name]["batch_files"] = size
 
         numbered = list(enumerate(self.steps))
         return physical.Steps(

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Sequence, cast
 
 from gristmill._operators.base import Operator
+from gristmill._operators.batches import BATCH_ROWS, Batches
 from gristmill._operators.each import Read
 from gristmill._operators.totals import Totals
 from gristmill._operators.views import Open
@@ -99,6 +100,21 @@ def route_of(chain: Sequence[Operator]) -> physical.Route:
     if reader.end == "count":
         return {**route, "takes": "nothing", "end": "count", "batch_rows": COUNTED_ROWS}
     return {**route, "takes": "nothing", "batch_rows": ROWS, "keeps_empty": True}
+
+
+def batch_to_fill(chain: Sequence[Operator], saves_calls: bool) -> int | None:
+    """The `size` that the user has chosen for the chain's first model: a function over batches
+    that is a class or has options.
+    """
+    for batcher, caller in zip(chain, chain[1:]):
+        function = caller.function_with_options
+        if not (function and type(batcher) is Batches and batcher.size < BATCH_ROWS):
+            continue
+
+        # A checkpoint of 0.2.0 may hold whole batches, which other borders would not find.
+        keeps_borders = saves_calls and not (function.saves_rows or function.requires)
+        return None if keeps_borders else batcher.size
+    return None
 
 
 def route_into(sort: Step) -> physical.Route:

@@ -46,7 +46,7 @@ if TYPE_CHECKING:
 
 # Workers run only plans of their own version. Increment it in each release that changes what a plan
 # holds or means, or moves a class that it names, here and in runners/src/python/plan/mod.rs.
-VERSION = 19
+VERSION = 20
 # Environment variables that the program sets, and that the caller's environment must not override.
 program_variables = {"OMP_NUM_THREADS", "PYTHONHASHSEED"}
 MIN_RECURSION_LIMIT = 1000

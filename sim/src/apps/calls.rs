@@ -266,7 +266,9 @@ impl<'m> Mapper<'m> {
 
         let job = number_of(self.attempt.job).unwrap_or(0);
         let Attempt { task: map, id: attempt, .. } = self.attempt;
-        self.submitted.push_back(Call { job, map, attempt, line: line.into() });
+        let call = Call { job, map, attempt, line: line.into() };
+        call.report(CallEvent::IsSubmitted);
+        self.submitted.push_back(call);
 
         let argument = serde_json::json!([job, map, attempt, line]).to_string();
         self.dispatcher.submit(self.lane, Item { argument, rows: 1, is_saved: false });
@@ -373,6 +375,9 @@ impl<'m> Mapper<'m> {
         let line = format!("{result}\n");
         if let Some(journal) = &self.journal {
             journal.append(line.as_bytes()).ok()?;
+            if self.is_remote {
+                journal.hurry();
+            }
         }
         call.report(CallEvent::IsKept);
         self.results.insert(line);
@@ -396,6 +401,9 @@ impl Session for Mapper<'_> {
             self.submit(line.trim_end_matches('\n'));
         }
         self.input = lines.collect();
+        if !self.input.is_empty() && self.submitted.len() > 1 {
+            sometimes("a map waits for its remote function");
+        }
 
         let rows_in = self.results.len() as u64;
         let function = Function { name: NAME.into(), step: 1, position: 1, rows_in, ..Function::default() };

@@ -2,6 +2,7 @@
 //! a call whose result is saved must not be repeated. Concurrent calls stay within the job's limit and the user's
 //! quota, and a job's calls within its rate. Idle slots take over calls from slow tasks, except on a worker that runs a *suspect*: a task that may have
 //! killed workers. A remote function runs only on workers with its capability, each of which holds few of its calls.
+//! Its results are saved at once, and its tasks read no further while it is behind.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,6 +25,8 @@ use crate::timeline::{Attempt, NEVER, Timeline};
 
 /// Deadline for saving a result to the checkpoint: 2 s plus a margin.
 const SAVED_WITHIN: Duration = Duration::from_millis(2_500);
+/// The same for a remote function.
+const REMOTE_SAVED_WITHIN: Duration = Duration::from_millis(600);
 /// Deadline for an idle worker to start taking over calls from a slow task.
 const HELPED_WITHIN: Duration = Duration::from_secs(1);
 
@@ -34,6 +37,8 @@ pub(super) struct Watch {
     helped: Vec<Call>,
     /// The jobs that have a remote function.
     remote_jobs: BTreeSet<u64>,
+    /// The lines that each attempt with a remote function has read, and whose results it lacks.
+    held: BTreeMap<AttemptId, BTreeSet<String>>,
     /// The results that each attempt has received, and when it received them.
     kept: BTreeMap<AttemptId, Vec<(String, Duration)>>,
     /// When each result first reached the store, by the task's checkpoint folder and the result.
@@ -118,8 +123,10 @@ impl Watch {
                 }
                 None
             }
+            Observation::Call(call, CallEvent::IsSubmitted) => self.hold(call, attempt_of(call, timeline)?),
             Observation::Call(call, CallEvent::IsKept) => {
                 let attempt = attempt_of(call, timeline)?;
+                self.held.entry(attempt.id).or_default().remove(&call.line);
                 self.kept.entry(attempt.id).or_default().push((result_of(&call.line), now()));
                 None
             }
@@ -131,6 +138,21 @@ impl Watch {
             _ => None,
         };
         wrong.map(|what| violation(26, what))
+    }
+
+    /// Describes an attempt that reads a line although its lane is full. A lane always has room for two.
+    fn hold(&mut self, call: &Call, attempt: &Attempt) -> Option<String> {
+        if !is_remote(attempt) {
+            return None;
+        }
+
+        let held = self.held.entry(attempt.id).or_default();
+        let bytes: usize = held.iter().map(String::len).sum();
+        if held.len() > 1 && bytes > gristmill_dispatch::max_lane_bytes() {
+            return Some(format!("{attempt} reads '{}', but {bytes} bytes wait for its remote function", call.line));
+        }
+        held.insert(call.line.clone());
+        None
     }
 
     fn saved_at(&self, attempt: &Attempt, result: &str) -> Duration {
@@ -168,7 +190,11 @@ impl Watch {
         if self.helped.contains(call) && !causes.touch(&NODE_FAULTS, attempt.assigned, now()) {
             return Some("a worker has made it, and nothing has failed".into());
         }
-        None
+
+        if causes.touch(&MACHINE_FAULTS, attempt.assigned, now()) {
+            return None;
+        }
+        self.unsaved(attempt, REMOTE_SAVED_WITHIN)
     }
 
     /// Returns the rule that is broken when this call begins, if any.

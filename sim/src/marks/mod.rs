@@ -86,6 +86,7 @@ const MARKS: &[&str] = &[
     "a piece returns from a silent helper",
     "a remote function's result arrives",
     "a remote call is offered again",
+    "a map waits for its remote function",
     "a job with a limit gets helpers",
     "maps divide a concurrency",
     "maps divide a rate",

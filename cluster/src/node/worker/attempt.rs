@@ -168,7 +168,8 @@ impl<E: Env> Inner<E> {
         let waiter = Waiter::new(&self.env, controls);
         let mut checkpoint = None;
         if let Some(journal) = &journal {
-            journal.follow(waiter.clone());
+            let may_hurry = !spec.remote_needs.is_empty();
+            journal.follow(waiter.clone(), may_hurry);
             checkpoint = checkpoint::of_task(&waiter, &spec.checkpoint, assignment);
         }
 

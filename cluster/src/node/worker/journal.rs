@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
+use futures_util::stream::{self, StreamExt as _};
 use gristmill_engine::job::Journal;
 use gristmill_engine::knob;
 use gristmill_engine::sync::lock;
@@ -24,6 +25,11 @@ use crate::store;
 
 /// How long entries are collected before they are stored.
 const INTERVAL: Duration = Duration::from_secs(2);
+/// Interval at which an attempt with a remote function checks whether its entries are urgent. Polling is needed because
+/// the engine's threads cannot wake an async task.
+const URGENT_INTERVAL: Duration = Duration::from_millis(50);
+/// Maximum number of earlier objects that are fetched at once.
+const MAX_READS: usize = 4;
 /// Maximum size of the entries that are not stored yet, in bytes. They become one object, which a later attempt must
 /// read whole. A task that has more pauses until they are stored.
 const MAX_WAITING: usize = 256 << 20;
@@ -54,6 +60,8 @@ struct Waiting {
     last_number: u32,
     /// Whether the last try to store the entries has failed for good.
     is_given_up: bool,
+    /// Whether the entries should be stored before [`INTERVAL`] has passed.
+    is_urgent: bool,
 }
 
 impl Journal for StoredJournal {
@@ -73,6 +81,10 @@ impl Journal for StoredJournal {
         waiting.entries.extend_from_slice(entry);
         Ok(())
     }
+
+    fn hurry(&self) {
+        lock(&self.waiting).is_urgent = true;
+    }
 }
 
 impl StoredJournal {
@@ -82,8 +94,11 @@ impl StoredJournal {
         let file = paths::journal(task);
         let listed = objects::with_retries::<E::Rt, _, _>(|| store::list_all(env.store(), &folder)).await;
         let mut spool = Spool::create(env, file.clone()).await.map_err(scratch_failure)?;
-        for (name, _) in listed.map_err(store_failure)? {
-            let entries = match objects::whole(env, name.as_str()).await {
+        let listed = listed.map_err(store_failure)?;
+        let reads: Vec<_> = listed.iter().map(|(name, _)| objects::whole(env, name.as_str())).collect();
+        let mut reads = stream::iter(reads).buffered(knob!(MAX_READS, 1, 2));
+        while let Some(read) = reads.next().await {
+            let entries = match read {
                 // Another task has moved these entries to a file that all tasks read.
                 Err(e) if e.kind == store::Kind::NotFound => continue,
                 read => read.map_err(store_failure)?,
@@ -105,6 +120,7 @@ impl StoredJournal {
         let (entries, number) = {
             let mut waiting = lock(&self.waiting);
             waiting.last_number += 1;
+            waiting.is_urgent = false;
             (Arc::new(waiting.entries.clone()), waiting.last_number)
         };
         if entries.is_empty() {
@@ -129,12 +145,21 @@ impl StoredJournal {
     }
 
     /// Stores new entries at intervals, until the attempt drops its journal.
-    pub(super) fn follow<E: Env>(self: &Arc<Self>, waiter: Waiter<E>) {
+    pub(super) fn follow<E: Env>(self: &Arc<Self>, waiter: Waiter<E>, may_hurry: bool) {
         let journal = Arc::downgrade(self);
+        let interval = knob!(INTERVAL, 50, 1000);
+        let pause = if may_hurry { knob!(URGENT_INTERVAL, 20, 50) } else { interval };
         drop(E::Rt::spawn(async move {
+            let mut waited = Duration::ZERO;
             loop {
-                E::Rt::sleep(knob!(INTERVAL, 50, 1000)).await;
+                E::Rt::sleep(pause).await;
+                waited += pause;
                 let Some(journal) = journal.upgrade() else { return };
+                if waited < interval && !lock(&journal.waiting).is_urgent {
+                    continue;
+                }
+
+                waited = Duration::ZERO;
                 // If the error persists, the final `store` call of the attempt reports it.
                 let stored = waiter.retry(|| journal.store(&waiter.env)).await;
                 journal.set_given_up(stored.is_err());

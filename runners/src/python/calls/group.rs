@@ -106,6 +106,13 @@ impl Inbox {
         matches!(self.owner, Owner::Here(Some(_)))
     }
 
+    /// Has the saved calls stored at once.
+    pub(super) fn hurry(&self) {
+        if let Owner::Here(Some(entries)) = &self.owner {
+            entries.hurry();
+        }
+    }
+
     pub(super) fn save(&self, frame: &Frame<'_>) -> Result<(), Error> {
         match &self.owner {
             Owner::Here(entries) => journal::save(entries.as_deref(), frame.payload)?,

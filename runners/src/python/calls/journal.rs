@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use gristmill_engine::job::Observer;
+use gristmill_engine::job::{Journal, Observer};
 use gristmill_engine::runner::{Attempt, Counters};
 use gristmill_engine::stats::counters;
 use gristmill_engine::steps::Pass;
@@ -116,7 +116,7 @@ impl Task<'_> {
 
     /// Returns `None` if the job saves no calls.
     pub(crate) fn entries(&self) -> Option<Entries> {
-        self.loans().map(|loans| Entries { loans })
+        self.loans().map(|loans| Entries { loans, journal: self.attempt.observer.journal() })
     }
 
     /// Takes the calls behind the task's saved output, and counts them as reused. Returns `false` if the task has to run
@@ -144,6 +144,7 @@ impl Task<'_> {
 /// The saved calls of one attempt. The attempt's actors add to them too.
 pub(crate) struct Entries {
     loans: Loans,
+    journal: Option<Arc<dyn Journal>>,
 }
 
 impl Entries {
@@ -158,6 +159,13 @@ impl Entries {
 
     pub(super) fn keep(&self) -> Result<bool, Error> {
         self.loans.keep().map_err(Error::WriteCheckpoint)
+    }
+
+    /// See [`Journal::hurry`].
+    pub(super) fn hurry(&self) {
+        if let Some(journal) = &self.journal {
+            journal.hurry();
+        }
     }
 
     pub(super) fn give_back(&self) {

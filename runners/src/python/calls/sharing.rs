@@ -108,6 +108,10 @@ impl<'s> Sharing<'s> {
             frames = &frames[frame.whole.len()..];
         }
 
+        if self.site == Site::Remote {
+            inbox.hurry();
+        }
+
         self.has_failed |= messages.iter().any(|message| message.topic == Topic::Broken);
         if messages.is_empty() {
             inbox.post(Message::new(Topic::Lost, b"a helper exited, or returned too much data"));

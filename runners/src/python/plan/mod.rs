@@ -30,7 +30,7 @@ pub(crate) use sort::{Descends, Sort, SortKeys};
 const MAX_ACTORS: usize = 256;
 
 /// The version of the plans that this build runs, as in `_worker/plan.py`.
-const VERSION: u32 = 19;
+const VERSION: u32 = 20;
 
 /// The value of `--plan`.
 #[derive(Clone, Debug, Deserialize)]
@@ -355,12 +355,13 @@ impl Plan {
             job.reads_raw = read.is_raw;
             job.opens_files = read.opens_files;
             job.skips_damage = !self.is_strict;
+
+            let Route { takes, reads, end, batch_rows, batch_files, keeps_empty, .. } =
+                self.routes.get(&source_name(pass.step, pass.source)).cloned().unwrap_or_default();
             if self.joins_files && !read.is_stored {
-                job.layout = Layout::JoinsFiles;
+                job.layout = batch_files.map_or(Layout::JoinsFiles, Layout::FillsBatches);
             }
 
-            let Route { takes, reads, end, batch_rows, keeps_empty, .. } =
-                self.routes.get(&source_name(pass.step, pass.source)).cloned().unwrap_or_default();
             let filter = read.filter().unwrap_or_default();
             let only_counts = takes == Takes::Nothing && end == End::Count;
             let batch_rows = if self.reads_no_rows(pass) { Some(0) } else { batch_rows };

@@ -44,6 +44,8 @@ pub(crate) struct Route {
     pub(crate) needed: Option<Needed>,
     /// Whether each stored part is one task, so that a sample chooses the same records as if they were not stored.
     pub(crate) keeps_tasks: bool,
+    /// The size of the batches that the task should fill, if each of its files is one record.
+    pub(super) batch_files: Option<usize>,
     #[serde(flatten)]
     pub(crate) doubts: Doubts,
 }

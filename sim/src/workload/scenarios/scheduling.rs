@@ -12,7 +12,17 @@ use crate::workload::expect::As::Me;
 use crate::workload::{Stage, Submission};
 
 pub(super) fn all() -> Vec<Scenario> {
-    vec![concurrency(), task_quota(), small_job(), helpers(), remote(), shared_remote(), rate(), deadly_task()]
+    vec![
+        concurrency(),
+        task_quota(),
+        small_job(),
+        helpers(),
+        remote(),
+        slow_remote(),
+        shared_remote(),
+        rate(),
+        deadly_task(),
+    ]
 }
 
 /// The story of one job with these settings.
@@ -112,6 +122,17 @@ fn remote() -> Scenario {
     };
     let scenario = one_job("remote", set).job(with_calls(2, 2, 2)).plan(|plan| plan.workers = 4);
     scenario.knob("TICK", 100).knob("MAX_BYTES", 10).knob("SMALL", 0).reaches("a remote function's result arrives")
+}
+
+/// A map has more lines than its lane may hold, so it waits for its remote function.
+fn slow_remote() -> Scenario {
+    let set = |job: &mut Submission| {
+        job.checkpoint = Some("saved/calls".into());
+        job.no_backups = true;
+        job.is_remote = true;
+    };
+    let scenario = one_job("slow-remote", set).job(with_calls(1, 10, 4)).only_races();
+    scenario.knob("TICK", 100).knob("LANE_BYTES", 40).knob("SMALL", 0).reaches("a map waits for its remote function")
 }
 
 /// The maps of two jobs hold all slots, also on the one worker that may make their calls. Both jobs end.
