@@ -32,6 +32,9 @@ pub struct Options {
     /// table: only `column=value` folders below that root add partition columns to Parquet rows.
     #[doc(hidden)]
     pub named: Arc<[String]>,
+    /// The mark for the output's manifest.
+    #[doc(hidden)]
+    pub mark: String,
     /// Codec of the parts: gzip, zstd, bzip2 or zlib.
     pub compress: Option<Compression>,
     /// The engine's memory limit in bytes. The limit does not cover the data that one chunk produces between two memory
@@ -72,6 +75,7 @@ impl Default for Options {
             format: None,
             encoding: None,
             named: Arc::default(),
+            mark: String::new(),
             compress: None,
             memory: 1 << 30,
             page_cache: 0,

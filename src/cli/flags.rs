@@ -20,7 +20,7 @@ use rustix::fs::Access;
 use super::output::{Failure, report};
 use super::{across_rows, location};
 use gristmill_engine::mem::limit;
-use gristmill_engine::output::table::{Changed, Choices, Dropped};
+use gristmill_engine::output::table::{Changed, Choices, Dropped, Mirror};
 use gristmill_engine::sizes::Size;
 
 const INPUT: &str = "Input";
@@ -175,8 +175,20 @@ pub(crate) struct AppendFlags {
     pub(crate) allow_empty: bool,
     /// The version of the table that the job's rows stem from
     #[arg(id = "job.table.since-version", long = "since-version", hide = true)]
-    #[arg(requires = "job.table.replace-partitions")]
     since: Option<u64>,
+    /// Follow deleted inputs too, and read all files if this digest of the script differs from the recorded one
+    #[arg(id = "job.table.mirror", long = "mirror", hide = true, requires = "job.table.only-new")]
+    mirror: Option<u64>,
+    /// Read all files of the mirror if any has changed
+    #[arg(id = "job.table.mixes-inputs", long = "mixes-inputs", hide = true, requires = "job.table.mirror")]
+    mixes_inputs: bool,
+    /// A text that the output's manifest keeps
+    #[arg(id = "job.table.set-mark", long = "set-mark", hide = true)]
+    pub(crate) mark: Option<String>,
+    /// The version of an append whose rows the job replaces
+    #[arg(id = "job.table.undo-version", long = "undo-version", hide = true, requires = "job.table.append")]
+    #[arg(conflicts_with = "job.table.only-new")]
+    undoes: Option<u64>,
 }
 
 impl AppendFlags {
@@ -206,6 +218,8 @@ impl AppendFlags {
             needs_new_partitions: self.new_partitions,
             allows_empty: self.allow_empty,
             since: self.since,
+            mirror: self.mirror.map(|script| Mirror { script, mixes_inputs: self.mixes_inputs }),
+            undoes: self.undoes,
             time_ms: std::time::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as u64),
         }
     }
@@ -373,6 +387,7 @@ impl JobFlags {
         options.chunk = usize::try_from(self.chunk_size.0).unwrap_or(usize::MAX);
         options.skip_bad_records = self.skip_bad_records;
         options.sync = self.sync;
+        options.mark = self.table.mark.clone().unwrap_or_default();
         options.scratch = self.temp_dir.clone().unwrap_or(options.scratch);
         options
     }

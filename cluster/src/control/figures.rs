@@ -26,6 +26,7 @@ pub fn summed<'f>(functions: impl IntoIterator<Item = &'f FunctionFigures>) -> F
         duration_ms: message.duration_ms,
         lines: details(&message.lines),
         errors: details(&message.errors),
+        answers: details(&message.answers),
     };
     Vec::from_iter(functions.into_iter().map(function)).into()
 }
@@ -53,6 +54,7 @@ pub(crate) fn messages(figures: &Figures) -> Vec<FunctionFigures> {
         duration_ms: function.duration_ms,
         lines: details(&function.lines),
         errors: details(&function.errors),
+        answers: details(&function.answers),
     };
     figures.functions().iter().map(message).collect()
 }

@@ -28,6 +28,8 @@ pub const FIGURES_LEVEL: u32 = 10;
 pub const FIELDS_LEVEL: u32 = 11;
 /// From this level on, leaders find workers for remote functions.
 pub(crate) const REMOTES_LEVEL: u32 = 11;
+/// From this level on, leaders keep mirrors, and mark the outputs of a set.
+pub(crate) const MIRRORS_LEVEL: u32 = 11;
 /// How long a submission key is remembered, in milliseconds. During this time, a submission with the same key returns
 /// the existing job.
 pub const KEY_MS: u64 = 24 * 60 * 60 * 1000;

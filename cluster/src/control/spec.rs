@@ -82,6 +82,9 @@ fn level_of_job(spec: &JobSpec) -> u32 {
     }
 
     let choices = spec.table.unwrap_or_default();
+    if choices.mirror.is_some() || choices.undo.is_some() || !spec.mark.is_empty() {
+        return limits::MIRRORS_LEVEL;
+    }
     if spec.allow_empty || choices.already_added.is_some() || choices.drop_deleted || choices.new_partitions {
         return limits::ACCIDENTS_LEVEL;
     }
@@ -142,7 +145,7 @@ fn check_job(spec: &JobSpec, follows: bool) -> Decision<()> {
     let may_stream = runs_all_phases && !appends(spec) && !is_in_sequence;
     let choices = spec.table.unwrap_or_default();
     let answers = [choices.redo_changed, choices.moved, choices.restore_dropped, choices.already_added];
-    let switches = [choices.rebuild, choices.drop_deleted, choices.new_partitions];
+    let switches = [choices.rebuild, choices.drop_deleted, choices.new_partitions, choices.mirror.is_some()];
     let answers_about_inputs = switches.contains(&true) || answers.iter().any(Option::is_some);
     // The output of the previous job counts as an input.
     let input_count = if follows { spec.inputs.len() + 1 } else { spec.inputs.len() };
@@ -189,7 +192,14 @@ fn check_job(spec: &JobSpec, follows: bool) -> Decision<()> {
         (appends(spec) || spec.only_new.is_empty(), "only_new needs append or replace_partitions"),
         (!spec.only_new.is_empty() || !answers_about_inputs, "these choices for the table need only_new"),
         (!choices.rebuild || spec.append, "rebuild needs append"),
-        (choices.since.is_none() || spec.replace_partitions, "since needs replace_partitions"),
+        (choices.mirror.is_none() || spec.append, "mirror needs append"),
+        (!choices.mixes_inputs || choices.mirror.is_some(), "mixes_inputs needs mirror"),
+        (choices.undo.is_none() || (spec.append && spec.only_new.is_empty()), "undo needs append, without only_new"),
+        (spec.mark.len() <= limits::SHORT_NAME_BYTES, "the mark is too long"),
+        (
+            choices.since.is_none() || spec.replace_partitions || choices.undo.is_some(),
+            "since needs replace_partitions or undo",
+        ),
         (!takes_care(spec) || (spec.append && spec.only_new.is_empty()), "this app needs append, without only_new"),
         (
             spec.only_new.iter().all(|name| name == "*" || spec.input_names.contains(name)),

@@ -21,6 +21,8 @@ const MAX_READS: usize = 8;
 pub struct Offer<'o> {
     pub patterns: &'o [String],
     pub objects: &'o [(Name, Meta)],
+    /// The objects of a mirror's other inputs.
+    pub lookups: &'o [(Name, Meta)],
 }
 
 /// The name under which a table records an object or a folder. In a bucket, it is the same as in a local run.
@@ -74,7 +76,7 @@ async fn examine_objects<S: Store>(store: &S, selection: &mut Selection<'_>, off
     }
 
     let mut objects = BTreeMap::new();
-    for object in offer.objects {
+    for object in offer.objects.iter().chain(offer.lookups) {
         objects.insert(known_as(store, object.0.as_str()), object);
     }
 
@@ -131,7 +133,10 @@ pub(crate) fn selection<'t, S: Store>(
         };
         File { name: known_as(store, name.as_str()), len: meta.len, version, has_exact_time: false }
     };
-    Selection::new(table, choices, sources(store, offer.patterns), offer.objects.iter().map(file).collect())
+    let files = offer.objects.iter().map(file).collect();
+    let mut selection = Selection::new(table, choices, sources(store, offer.patterns), files);
+    selection.set_lookups(offer.lookups.iter().map(file).collect());
+    selection
 }
 
 /// The table in a folder, given by its name or its [`known_as`]; `None` if there is none, or it may not be read.

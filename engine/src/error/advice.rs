@@ -92,6 +92,7 @@ advice! {
     RebuildOrPerRun =>
         "use --overwrite to compute the table from all files, or add --per-run if that is meant for the new files of \
          each run alone",
+    StartMirror => "to replace them all, add --overwrite once",
     CompareFiles => "add --moved yes to compare the files",
     RenameOrNameNew => "if it was renamed, give it its earlier name; otherwise name what is new with --new-columns=NAME",
     SkipOrRestore => "add --dropped skip to leave it out, or --dropped restore",

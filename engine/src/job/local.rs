@@ -209,6 +209,7 @@ impl<'o> Output<'o> {
         }
 
         let manifest = Manifest::new(app, parts, report.counters.clone(), report.bad_records);
+        let manifest = Manifest { mark: self.options.mark.clone(), ..manifest };
         pending.publish(&manifest, self.options.sync)?;
         if let Some(note) = self.replaced.and_then(|path| note_on_leftover(&path)) {
             context.observer.note(&note);

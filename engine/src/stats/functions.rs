@@ -54,6 +54,8 @@ pub struct Function {
     pub duration_ms: u64,
     pub lines: Vec<Detail>,
     pub errors: Vec<Detail>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub answers: Vec<Detail>,
 }
 
 /// How a function has spent its time, in percent.
@@ -70,13 +72,13 @@ impl fmt::Display for Shares {
     }
 }
 
-/// A source line with its milliseconds, or a kind of error with its number of calls.
+/// A source line with its milliseconds, a kind of error with its number of calls, or a call with its time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Detail {
     /// Equal for details that are added up.
     pub name: String,
-    /// For an error: the text of one of them.
+    /// For an error: the text of one of them. For a call: its answer.
     pub example: String,
     /// Milliseconds or calls.
     pub amount: u64,
@@ -129,6 +131,16 @@ impl Figures {
             lines.extend(function.commonest_error().map(|error| format!("  {error}")));
         }
         lines.extend(self.bottleneck());
+        lines
+    }
+
+    /// The latest calls of each function. They hold the user's data, so show them on a terminal, and not in a log.
+    pub fn answer_lines(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        for function in self.0.iter().filter(|function| !function.answers.is_empty()) {
+            lines.push(format!("the latest answers of {}:", function.name));
+            lines.extend(function.answers.iter().map(|answer| format!("  {} → {}", answer.name, answer.example)));
+        }
         lines
     }
 
@@ -274,20 +286,32 @@ impl Function {
         self.is_dedicated |= other.is_dedicated;
         add_details(&mut self.lines, other.lines);
         add_details(&mut self.errors, other.errors);
+
+        self.answers.extend(other.answers.into_iter().take(MAX_DETAILS).map(Detail::bounded));
+        keep_largest(&mut self.answers);
+    }
+}
+
+impl Detail {
+    fn bounded(mut self) -> Self {
+        truncate(&mut self.name, MAX_NAME);
+        truncate(&mut self.example, MAX_EXAMPLE);
+        self
     }
 }
 
 /// Adds up details of the same name, and keeps the largest.
 fn add_details(details: &mut Vec<Detail>, added: Vec<Detail>) {
-    for mut detail in added.into_iter().take(MAX_DETAILS) {
-        truncate(&mut detail.name, MAX_NAME);
-        truncate(&mut detail.example, MAX_EXAMPLE);
+    for detail in added.into_iter().take(MAX_DETAILS).map(Detail::bounded) {
         match details.iter_mut().find(|other| other.name == detail.name) {
             Some(other) => other.amount = other.amount.saturating_add(detail.amount),
             None => details.push(detail),
         }
     }
+    keep_largest(details);
+}
 
+fn keep_largest(details: &mut Vec<Detail>) {
     details.sort_by_key(|detail| Reverse(detail.amount));
     details.truncate(MAX_DETAILS);
 }
@@ -357,6 +381,20 @@ mod tests {
         assert!(advice([900, 9_100, 0], [2_000, 8_000, 0])[4].starts_with("the functions wait for their input"));
         assert_eq!(advice([5_000, 0, 5_000], [5_000, 5_000, 0]).len(), 4);
         assert_eq!(advice([300, 0, 700], [980, 20, 0]).len(), 2);
+    }
+
+    #[test]
+    fn the_latest_answers_of_all_tasks_are_kept_apart_from_the_other_lines() {
+        let task = |times: [u64; 2]| {
+            let answer = |amount: u64| Detail { name: "'rye'".into(), example: amount.to_string(), amount };
+            let answers = times.map(answer).into();
+            Figures::from(vec![Function { name: "ask".into(), step: 1, position: 1, answers, ..Function::default() }])
+        };
+        let mut sum = task([4, 1]);
+        sum.add(&task([3, 2]));
+
+        assert_eq!(sum.answer_lines(), ["the latest answers of ask:", "  'rye' → 4", "  'rye' → 3", "  'rye' → 2"]);
+        assert_eq!(sum.lines(), ["ask: 0 in, 0 out"]);
     }
 
     #[test]

@@ -102,6 +102,7 @@ mod tests {
             concurrency: 0,
             step_needs: Vec::new(),
             remote_needs: Vec::new(),
+            mark: String::new(),
             append: false,
             replace_partitions: false,
             only_new: Vec::new(),

@@ -3624,6 +3624,10 @@ pub struct JobSpec {
     /// Set by the masters: the functions of the app that run on other workers than its tasks. At most 16.
     #[prost(message, repeated, tag = "31")]
     pub remote_needs: ::prost::alloc::vec::Vec<RemoteNeeds>,
+    /// A text of at most 64 bytes that the output's manifest keeps, and a table's list of commits. The Python package marks
+    /// the outputs that it writes together.
+    #[prost(string, tag = "32")]
+    pub mark: ::prost::alloc::string::String,
 }
 /// What the workers of a remote function need.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3648,7 +3652,8 @@ pub struct TableChoices {
     #[prost(bool, optional, tag = "4")]
     pub restore_dropped: ::core::option::Option<bool>,
     /// With `replace_partitions`: the version of the table that the job's rows stem from. The job fails if a later commit
-    /// has changed a partition that it replaces. Absent: the version at which the job begins.
+    /// has changed a partition that it replaces. With `undo`, it fails if a later commit has a mark. Absent: the version at
+    /// which the job begins.
     #[prost(uint64, optional, tag = "5")]
     pub since: ::core::option::Option<u64>,
     /// With `only_new`, for a table with rows whose inputs were not recorded. True: it has the rows of the new objects,
@@ -3661,6 +3666,16 @@ pub struct TableChoices {
     /// With `only_new`: the job fails if it adds to a partition that has rows, because it computes each as a whole.
     #[prost(bool, tag = "8")]
     pub new_partitions: bool,
+    /// With `append` and `only_new`: the table also follows changed and deleted inputs. This number stands for the job's
+    /// code. If it or an input outside of `only_new` has changed, the job reads all objects, and replaces all rows.
+    #[prost(uint64, optional, tag = "9")]
+    pub mirror: ::core::option::Option<u64>,
+    /// With `mirror`: the job does so after any change, because a row may depend on several objects.
+    #[prost(bool, tag = "10")]
+    pub mixes_inputs: bool,
+    /// With `append`, and without `only_new`: the version of an earlier such job, whose rows this one replaces.
+    #[prost(uint64, optional, tag = "11")]
+    pub undo: ::core::option::Option<u64>,
 }
 /// What the tasks of a step need.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4017,6 +4032,10 @@ pub struct FunctionFigures {
     /// Whether it runs in dedicated interpreters.
     #[prost(bool, tag = "16")]
     pub is_dedicated: bool,
+    /// Some of the latest calls that a checkpoint has saved, newest first. Each has its argument as its name, its answer as
+    /// its example, and its time in milliseconds since 1970 as its amount. At most 3.
+    #[prost(message, repeated, tag = "17")]
+    pub answers: ::prost::alloc::vec::Vec<FigureDetail>,
 }
 /// A source line or a kind of error, with its share of a figure.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -84,6 +84,7 @@ WORDS = {
         "use overwrite=True to compute the table from all files, or add per_run=True if that is"
         " meant for the new files of each run alone"
     ),
+    "start_mirror": "to replace them all, add overwrite=True once",
     "compare_files": "add moved=True to compare the files",
     "rename_or_name_new": (
         "if it was renamed, give it its earlier name; otherwise name what is new with "

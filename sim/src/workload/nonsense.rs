@@ -85,6 +85,10 @@ const INVALID_JOBS: &[Spoil] = &[
         spec.phase = api::Phase::Map.into();
     },
     |spec| spec.only_new = vec!["*".into()],
+    |spec| spec.table = Some(api::TableChoices { mirror: Some(1), ..Default::default() }),
+    |spec| spec.table = Some(api::TableChoices { mixes_inputs: true, ..Default::default() }),
+    |spec| spec.table = Some(api::TableChoices { undo: Some(1), ..Default::default() }),
+    |spec| spec.mark = "n".repeat(65),
     |spec| {
         spec.append = true;
         spec.only_new = vec!["nonsense".into()];

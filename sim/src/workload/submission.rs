@@ -272,6 +272,8 @@ pub(crate) struct Submission {
     pub(crate) growth: Option<Growth>,
     /// Its answers to the questions of its table.
     pub(crate) choices: Option<api::TableChoices>,
+    /// The text that its output keeps.
+    pub(crate) mark: &'static str,
     /// If it takes care of its table instead of running its test: the flags for that.
     pub(crate) care: Option<&'static [&'static str]>,
     /// The folder for the results of its steps.
@@ -326,6 +328,7 @@ impl Submission {
             asked: now(),
             growth: Growth::of(&output),
             choices: None,
+            mark: "",
             care: None,
             output,
             keep: None,
@@ -457,6 +460,7 @@ impl Submission {
             replace_partitions: growth == Some(Growth::ReplacePartitions),
             only_new: if growth == Some(Growth::OnlyNew) { vec!["*".into()] } else { Vec::new() },
             table: self.choices,
+            mark: self.mark.into(),
             priority: self.priority,
             skip_bad_records: self.skip,
             format: self.test.format.into(),

@@ -174,6 +174,7 @@ impl Session {
     fn send_with_notes(&self, mut message: Value, observer: &ProgressObserver) {
         let figures = lock(&observer.functions).total();
         message["figures"] = figures.lines().into();
+        message["answers"] = figures.answer_lines().into();
         message["has_failed_calls"] = figures.functions().iter().any(|function| function.failed > 0).into();
 
         message["worded_notes"] = json!(observer.take_notes());

@@ -148,12 +148,8 @@ pub(crate) fn read_table(folder: &Path) -> Result<Option<Table>, Failure> {
 
 /// The state of the table in a folder or a bucket.
 pub(crate) fn state_of(folder: &Path) -> Result<State, Failure> {
-    let table = read_table(folder)?.ok_or_else(|| no_table(&folder.to_string_lossy()))?;
+    let table = read_table(folder)?.ok_or_else(|| Failure::NoTable(folder.to_string_lossy().into()))?;
     Ok(table.state())
-}
-
-pub(crate) fn no_table(name: &str) -> Failure {
-    Failure::Output(format!("{name} is not the output of a job: it has no _SUCCESS, or another tool has written that"))
 }
 
 fn size_of(state: &State) -> String {

@@ -52,7 +52,8 @@ impl Bars {
             bar.set_position(ppm.into());
         }
 
-        let lines = figures::summed(&job.functions).lines();
+        let figures = figures::summed(&job.functions);
+        let lines = [figures.lines(), figures.answer_lines()].concat();
         let mut shown = self.functions.borrow_mut();
         shown.resize_with(lines.len(), || self.multi.add(ProgressBar::no_length().with_style(self.head.style())));
         for (bar, line) in shown.iter().zip(lines) {

@@ -47,6 +47,9 @@ pub(crate) enum Failure {
     /// The folder to read is not a complete output, or a file could not be transferred.
     #[error("{0}")]
     Output(String),
+    /// There is no table of this name.
+    #[error("{0} is not the output of a job: it has no _SUCCESS, or another tool has written that")]
+    NoTable(String),
     /// A table refuses a change.
     #[error("{0}")]
     Table(#[source] Message),
@@ -143,7 +146,8 @@ impl Failure {
             Self::Engine(e) => engine_code(e),
             Self::Arguments(e) => u8::try_from(e.exit_code()).unwrap_or(2),
             Self::Usage(_) => 2,
-            Self::File { .. } | Self::Output(_) | Self::Table(_) | Self::System(..) | Self::Bug(_) => 1,
+            Self::File { .. } | Self::Output(_) | Self::System(..) | Self::Bug(_) => 1,
+            Self::NoTable(_) | Self::Table(_) => 1,
             #[cfg(feature = "cluster")]
             Self::Node(_) | Self::Admin(_) | Self::Boot(_) | Self::Cluster(_) | Self::Rejected(_) => 1,
             #[cfg(feature = "kubernetes")]
@@ -166,7 +170,8 @@ impl Failure {
         use input::Error::{EmptyFolder, Missing, NoMatch, NoObjects};
         let kind = match (self, self.code()) {
             (
-                Self::Engine(Error::Input(Missing { .. } | NoMatch { .. } | EmptyFolder { .. } | NoObjects { .. })),
+                Self::Engine(Error::Input(Missing { .. } | NoMatch { .. } | EmptyFolder { .. } | NoObjects { .. }))
+                | Self::NoTable(_),
                 _,
             ) => "no_input",
             (Self::Engine(Error::Code(_) | Error::Accident(Accident::CallsFailed { .. })), _) => "task",

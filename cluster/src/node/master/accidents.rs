@@ -35,6 +35,11 @@ impl<E: MasterEnv> Operations<E> {
         let status = job.marked_status(state.cluster());
         let counters = owner.final_counters(&status).map_err(|e| never(Reason::Arguments, e, ""))?;
         let Some(accident) = accident::find(&counters, status.output_records, allows_empty) else { return Ok(()) };
+        if spec::appends(&owner.spec)
+            && self.begun(owner.id).await?.is_some_and(|begun| begun.append.is_share_of_mirror())
+        {
+            return Ok(());
+        }
         if accident.needs_rows_at_stake() && !self.replaces_rows(owner, status.output_records).await? {
             return Ok(());
         }

@@ -410,7 +410,9 @@ impl<E: MasterEnv> Operations<E> {
             files.push(file);
         }
         let manifest = Manifest::new(app, parts, from_bits(counters.clone()), bad_count + earlier);
-        let manifest = Manifest { job: Some(ids::job_name(cluster, *owner)), segments: *segments, ..manifest };
+        let mark =
+            self.state().job(*owner).ok_or_else(|| EffectError::Later("the job has ended".into()))?.spec.mark.clone();
+        let manifest = Manifest { job: Some(ids::job_name(cluster, *owner)), segments: *segments, mark, ..manifest };
 
         Ok(publish::Decision {
             cluster: format!("{cluster:016x}"),

@@ -121,7 +121,7 @@ impl Observer for Meter {
         let mut functions = figures::messages(&reported_figures.total());
         for function in &mut functions {
             function.name = mask.cut_text(&function.name);
-            for detail in function.lines.iter_mut().chain(&mut function.errors) {
+            for detail in function.lines.iter_mut().chain(&mut function.errors).chain(&mut function.answers) {
                 detail.name = mask.cut_text(&detail.name);
                 detail.example = mask.cut_text(&detail.example);
             }

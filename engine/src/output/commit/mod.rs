@@ -60,6 +60,10 @@ pub struct Manifest {
     /// Whether the parts are segments that have not been reduced yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub segments: bool,
+    /// Set if the output is one of several that a script writes together. By this text, the script's next run finds
+    /// out whether the set is complete.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub mark: String,
 }
 
 /// A part in the manifest.
@@ -105,6 +109,7 @@ impl Manifest {
             bad_records,
             job: None,
             segments: false,
+            mark: String::new(),
         }
     }
 

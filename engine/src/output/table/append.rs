@@ -28,6 +28,15 @@ pub enum Dropped {
     Restore,
 }
 
+/// The job of a table that follows its inputs.
+#[derive(Clone, Copy, Debug)]
+pub struct Mirror {
+    /// A digest of all that decides the job's rows, besides its inputs.
+    pub script: u64,
+    /// Whether a row may depend on several files, as a total does.
+    pub mixes_inputs: bool,
+}
+
 /// How a job writes to its table. A choice that is `None` refuses the job if the question arises.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Choices {
@@ -51,6 +60,10 @@ pub struct Choices {
     pub allows_empty: bool,
     /// The version of the table that the job's rows stem from, if that is older than the job.
     pub since: Option<u64>,
+    /// Set if the table is kept equal to what a job over all files would write.
+    pub mirror: Option<Mirror>,
+    /// The version of an earlier append without recorded inputs, whose rows the job replaces.
+    pub undoes: Option<u64>,
     /// When the job began, in milliseconds since 1970.
     pub time_ms: u64,
 }
@@ -108,6 +121,10 @@ pub struct Append {
     /// Replaces the table's ledger, if the job has changed what it says about earlier inputs. No other job may commit
     /// meanwhile.
     pub(super) revision: Option<Ledger>,
+    /// Set for a mirror.
+    pub(super) recipe: Option<Digest>,
+    /// What the user should know about the choice of files.
+    pub(super) note: String,
 }
 
 impl Append {
@@ -132,12 +149,29 @@ impl Append {
             append.version = log.version.min(choices.since.unwrap_or(u64::MAX));
             append.schema.clone_from(&log.schema);
         }
+        if let Some(version) = choices.undoes {
+            append.removal = Removal::Batches(BTreeSet::from([version]));
+        }
         if choices.rebuilds {
-            append.removal = Removal::Everything;
-            append.replaces_rows = table.is_some_and(|table| table.manifest.records > 0);
-            append.schema = Schema::default();
+            append.rebuild(table.is_some_and(|table| table.manifest.records > 0));
         }
         append
+    }
+
+    pub(super) fn rebuild(&mut self, has_rows: bool) {
+        self.removal = Removal::Everything;
+        self.replaces_rows = has_rows;
+        self.schema = Schema::default();
+    }
+
+    /// Says why the job reads all files, if the user has not asked for that.
+    pub fn note(&self) -> Option<&str> {
+        Some(self.note.as_str()).filter(|note| !note.is_empty())
+    }
+
+    /// Whether the job computes only a share of a mirror. It is then no accident if all of its records are skipped.
+    pub fn is_share_of_mirror(&self) -> bool {
+        self.recipe.is_some() && self.removal != Removal::Everything
     }
 
     /// The table's existing columns. The job's parts must have these columns, and may add new ones.

@@ -14,7 +14,7 @@ use super::log::Log;
 use super::origins::Traced;
 use super::parts::Parts;
 use super::ranges::{Ranges, len_of};
-use super::{Addition, Append, MAX_MANIFEST, Original, Rewrite, Schema, Summary, Table};
+use super::{Action, Addition, Append, MAX_MANIFEST, Original, Rewrite, Schema, Summary, Table};
 use super::{bad_records_of, encoded, hex_digest, with_records};
 use crate::error::Message;
 use crate::output::PartSummary;
@@ -164,7 +164,8 @@ impl Table {
         let mut ledger = append.revision.as_ref().unwrap_or(&self.log.ledger).clone();
         let mut traced = addition.trace(&self.log.ledger, version);
         let parts = self.sort_parts(addition, &traced, &mut ledger)?;
-        if matches!(append.removal, Removal::Merged(_)) {
+        let may_be_undone = self.log.history.iter().any(|record| !record.summary.mark.is_empty());
+        if matches!(append.removal, Removal::Merged(_)) && (may_be_undone || !ledger.inputs.is_empty()) {
             trace_merged(&ledger, &parts, &mut traced);
         }
 
@@ -216,6 +217,7 @@ impl Table {
             revised_at: if append.revision.is_some() { version } else { self.log.revised_at },
             widened_at: if is_uniform { 0 } else { self.log.widened_at },
             is_uniform,
+            recipe: if append.action() == Action::Compact { self.log.recipe } else { append.recipe },
         };
 
         let manifest = Manifest::new(&added.app, all_parts, added.counters.clone(), added.bad_records);
@@ -327,10 +329,6 @@ fn add_empty_part(parts: &Parts<'_>, draft: &mut Draft<'_>) -> Result<Option<(St
 
 /// Gives merged parts the ranges of their originals. The parts of each kind were merged in the order of their names.
 fn trace_merged<'a>(ledger: &Ledger, parts: &Parts<'a>, traced: &mut Traced<'a>) {
-    if ledger.inputs.is_empty() {
-        return;
-    }
-
     let originals: BTreeMap<&str, &PartEntry> = parts.removed.iter().map(|part| (part.name.as_str(), *part)).collect();
     let mut kinds: BTreeMap<_, Ranges> = BTreeMap::new();
     for (name, part) in originals {
@@ -375,6 +373,7 @@ fn record_of(addition: &Addition<'_>, version: u64, parts: &Parts<'_>) -> Record
             inputs: append.inputs.as_ref().map_or(0, BTreeMap::len),
             added_rows: parts.taken.iter().map(|(_, part)| part.summary.records).fold(0, u64::saturating_add),
             removed_rows: parts.removed.iter().map(|part| part.summary.records).fold(0, u64::saturating_add),
+            mark: addition.manifest.mark.clone(),
         },
         removed: Vec::new(),
         removed_empty: Vec::new(),

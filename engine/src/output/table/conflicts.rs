@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use percent_encoding::percent_decode_str;
 
 use super::append::Removal;
+use super::history::Record;
 use super::ledger::Ledger;
 use super::listed::{folder_of, partition_in, partition_of, version_of};
 use super::origins::Traced;
@@ -61,7 +62,7 @@ impl Table {
     pub(super) fn check_conflicts(&self, append: &Append, removed: &[&PartEntry]) -> Result<(), String> {
         let has_other_id = !append.table_id.is_empty() && append.table_id != self.log.id;
         let was_recreated = self.log.version < append.version || has_other_id;
-        if append.revision.is_some() || matches!(append.removal, Removal::Inputs(_)) {
+        if append.revision.is_some() || append.recipe.is_some() || matches!(append.removal, Removal::Inputs(_)) {
             let is_unchanged = self.log.version == append.version && !was_recreated;
             return if is_unchanged { Ok(()) } else { Err(CHANGED.into()) };
         }
@@ -77,6 +78,14 @@ impl Table {
             if was_recreated || self.log.revised_at > append.version || append.upstreams.keys().any(is_read_meanwhile) {
                 return Err(CHANGED.into());
             }
+        }
+
+        // The job that is undone may have been running, and have completed its set.
+        let is_undo = append.inputs.is_none() && matches!(append.removal, Removal::Batches(_));
+        let is_later_mark =
+            |record: &Record| record.summary.version > append.version && !record.summary.mark.is_empty();
+        if is_undo && (was_recreated || self.log.history.iter().any(is_later_mark)) {
+            return Err(CHANGED.into());
         }
 
         if let Removal::Merged(parts) = &append.removal {

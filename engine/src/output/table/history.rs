@@ -64,6 +64,9 @@ pub struct Summary {
     pub added_rows: u64,
     /// Number of rows that it has removed.
     pub removed_rows: u64,
+    /// The [mark](crate::output::commit::Manifest::mark) of its job.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub mark: String,
 }
 
 impl Summary {

@@ -131,6 +131,18 @@ impl Ledger {
         batches
     }
 
+    /// The batches of which a job has skipped records.
+    pub(super) fn batches_with_bad_records(&self) -> BTreeSet<u64> {
+        let mut batches = BTreeSet::new();
+        for (list, batch) in self.batches.iter().filter(|(name, _)| is_bad_list(name)) {
+            match self.ranges.get(list) {
+                Some(ranges) => batches.extend(ranges.batches()),
+                None => batches.extend([*batch]),
+            }
+        }
+        batches
+    }
+
     /// The batches that share a part or a list with another.
     pub(super) fn mixed_batches(&self) -> BTreeSet<u64> {
         self.ranges.values().flat_map(Ranges::batches).collect()

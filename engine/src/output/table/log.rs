@@ -30,6 +30,8 @@ pub(super) struct Log {
     pub(super) widened_at: u64,
     /// Whether all parts are known to have the columns and types of `schema`.
     pub(super) is_uniform: bool,
+    /// Set while the table is a mirror that no other job has changed.
+    pub(super) recipe: Option<Digest>,
 }
 
 /// A [`Log`] as it is stored.
@@ -71,6 +73,8 @@ pub(super) struct Stored {
     widened_at: u64,
     #[serde(default)]
     uniform: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    recipe: Option<Digest>,
 }
 
 impl From<Stored> for Log {
@@ -107,6 +111,7 @@ impl From<Stored> for Log {
             revised_at: stored.revised_at,
             widened_at: stored.widened_at,
             is_uniform: stored.uniform,
+            recipe: stored.recipe,
         }
     }
 }
@@ -140,6 +145,7 @@ impl From<&Log> for Stored {
             revised_at: log.revised_at,
             widened_at: log.widened_at,
             uniform: log.is_uniform,
+            recipe: log.recipe,
         }
     }
 }

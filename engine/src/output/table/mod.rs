@@ -44,7 +44,7 @@ use crate::row::OutputFormat;
 use listed::folder_of;
 use log::Log;
 
-pub use append::{Append, Changed, Choices, Dropped};
+pub use append::{Append, Changed, Choices, Dropped, Mirror};
 pub use care::Care;
 pub(crate) use care::kind_of;
 pub use commit::Commit;

@@ -32,6 +32,9 @@ pub struct State {
     pub dropped: Vec<String>,
     /// The latest commits, oldest first.
     pub commits: Vec<Summary>,
+    /// The [mark](crate::output::commit::Manifest::mark) of an output that no job has added to.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub mark: String,
 }
 
 /// A folder of a table's parts.
@@ -103,6 +106,7 @@ impl Table {
             partitions: partitions.into_values().collect(),
             dropped: self.log.ledger.dropped.iter().cloned().collect(),
             commits: self.log.history.iter().map(|record| record.summary.clone()).collect(),
+            mark: self.manifest.mark.clone(),
         }
     }
 }

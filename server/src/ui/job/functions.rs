@@ -42,6 +42,25 @@ pub(super) fn functions(job: &api::JobStatus) -> Html {
             @if [job.maps, job.reduces].iter().flatten().any(|tasks| tasks.failures > 0) {
                 p.hint { "The calls of attempts that were retried are not counted here." }
             }
+            @for function in of_user.iter().filter(|function| !function.answers.is_empty()) {
+                (answers(function))
+            }
+        }
+    }
+}
+
+fn answers(function: &Function) -> Html {
+    html! {
+        h3 { "Latest answers of " (function.name) }
+        div.scrolls {
+            table {
+                thead { tr { th { "Argument" } th { "Answer" } } }
+                tbody {
+                    @for answer in &function.answers {
+                        tr { td { code { (answer.name) } } td { code { (answer.example) } } }
+                    }
+                }
+            }
         }
     }
 }
@@ -130,6 +149,7 @@ mod tests {
             calls: 3,
             failed: 1,
             errors: vec![error],
+            answers: vec![api::FigureDetail { name: "'<u>'".into(), example: "'<s>'".into(), amount: 1 }],
             ..Default::default()
         };
 
@@ -137,5 +157,6 @@ mod tests {
         for text in ["&lt;lambda&gt;<small>&lt;i&gt;.py, line 3</small>", "1 of 3 calls failed: &lt;b&gt;429"] {
             assert!(page.contains(text), "{page}");
         }
+        assert!(page.contains("&lt;u&gt;") && page.contains("&lt;s&gt;"), "{page}");
     }
 }

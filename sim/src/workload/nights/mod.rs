@@ -99,7 +99,7 @@ fn choices_of(growth: Option<Growth>, number: u64) -> Option<TableChoices> {
             drop_deleted: is_yes,
             // This check fails if the table has rows, so only a rebuild, which removes them, can pass it.
             new_partitions: is_yes,
-            since: None,
+            ..TableChoices::default()
         }),
         Growth::ReplacePartitions => Some(TableChoices { since: Some(u64::MAX), ..TableChoices::default() }),
         Growth::Append => None,

@@ -60,7 +60,9 @@ impl Users {
 
         let mut append = Append::begin(table.as_ref(), &choices);
         if submission.growth == Some(Growth::OnlyNew) {
-            append = publish::select(&store, table.as_ref(), &choices, Offer { patterns, objects: &objects }).await?;
+            append =
+                publish::select(&store, table.as_ref(), &choices, Offer { patterns, objects: &objects, lookups: &[] })
+                    .await?;
             objects.retain(|(name, _)| append.records(&publish::known_as(&store, name.as_str())));
         }
 

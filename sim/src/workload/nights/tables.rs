@@ -23,6 +23,8 @@ use crate::store::Change;
 struct Log {
     jobs: Vec<String>,
     inputs: BTreeMap<String, String>,
+    /// Set for a mirror, which forgets deleted inputs.
+    recipe: Option<serde_json::Value>,
 }
 
 fn log_of(store: &Memory, table: &str) -> Result<Log, String> {
@@ -59,10 +61,12 @@ impl Watch {
 
     fn check(&mut self, table: &str, store: &Memory) -> Result<(), String> {
         let last = std::mem::replace(&mut self.last, log_of(store, table)?);
-        let Log { jobs, inputs } = &self.last;
+        let Log { jobs, inputs, recipe } = &self.last;
         same!(jobs.get(..last.jobs.len()), Some(&last.jobs[..]));
         same!(BTreeSet::from_iter(jobs).len(), jobs.len());
-        same!(last.inputs.keys().find(|name| !inputs.contains_key(*name)), None);
+        if recipe.is_none() {
+            same!(last.inputs.keys().find(|name| !inputs.contains_key(*name)), None);
+        }
 
         let last_rows = std::mem::replace(&mut self.rows, rows_of(store, table)?);
         let committed = match Growth::of(table) {

@@ -30,6 +30,10 @@ pub(super) fn all() -> Vec<Scenario> {
         compact(),
         drop_partition(),
         cut(),
+        mirror("mirror", 1, false),
+        mirror("mirror-edited", 2, false).only_races(),
+        mirror("mirror-mixed", 1, true).only_races(),
+        undo(),
         corrected("redo", TableChoices { redo_changed: Some(true), ..TableChoices::default() }, "mended"),
         corrected("accept", TableChoices { redo_changed: Some(false), ..TableChoices::default() }, "arrived"),
         corrected("rebuild", TableChoices { rebuild: true, ..TableChoices::default() }, "mended"),
@@ -240,6 +244,66 @@ fn cut() -> Scenario {
         stage.expect_rows(&["arrived", "end", "mended"]);
     };
     Scenario::new("cut", story).job(copying("arriving", "arrived\n"))
+}
+
+/// A mirror has three inputs in one merged part. One is deleted, one is corrected, and a fourth arrives. The next job has
+/// this `script`, which was 1 before.
+fn mirror(name: &'static str, script: u64, mixes_inputs: bool) -> Scenario {
+    let story = move |stage: Stage| async move {
+        let mut user = stage.user(0).await;
+        let store = stage.cluster.store.memory();
+        let mut following = stage.addition(0, Growth::OnlyNew);
+        following.choices = Some(TableChoices { mirror: Some(1), mixes_inputs, ..TableChoices::default() });
+        let folder = following.spec().inputs[0].clone();
+        user.run("first", &following).await;
+
+        write(store, &format!("{folder}deleted"), Arc::new("deleted\n".into())).await;
+        write(store, &format!("{folder}edited"), Arc::new("wrong\n".into())).await;
+        user.run("second", &following).await;
+        user.run("compaction", &stage.care(&[])).await;
+
+        write(store, &format!("{folder}edited"), Arc::new("mended\n".into())).await;
+        write(store, &format!("{folder}late"), Arc::new("the\n".into())).await;
+        if let Ok(deleted) = Name::new(format!("{folder}deleted")) {
+            let _ = store.delete(&deleted, None).await;
+        }
+
+        stage.begin();
+        following.choices = Some(TableChoices { mirror: Some(script), mixes_inputs, ..TableChoices::default() });
+        user.run("third", &following).await;
+        stage.end();
+        stage.expect_rows(&["arrived", "mended", "the"]);
+
+        let commits = commits_of(store, TABLE);
+        user.run("idle", &following).await;
+        stage.expect(28, "the commits after a job without a change", commits_of(store, TABLE), commits);
+    };
+    Scenario::new(name, story).job(copying("arriving", "arrived\n"))
+}
+
+/// The first output of a set was appended and merged, and then its script died. The next run replaces these rows while
+/// the outsider appends.
+fn undo() -> Scenario {
+    let story = |stage: Stage| async move {
+        let mut user = stage.user(0).await;
+        let plain = stage.addition(1, Growth::Append);
+        let mut marked = stage.addition(0, Growth::Append);
+        marked.mark = "set 1";
+        user.run("first", &plain).await;
+        user.run("died", &marked).await;
+        user.run("compaction", &stage.care(&[])).await;
+
+        stage.begin();
+        let users = stage.users.clone();
+        let appending = stage.race(async move { users.add_outside(OUTSIDER, &plain).await });
+        marked.choices = Some(TableChoices { undo: Some(2), ..TableChoices::default() });
+        user.run("again", &marked).await;
+        stage.end();
+        appending.await;
+
+        stage.expect_rows(&["arrived", "end", "end", "the", "the"]);
+    };
+    Scenario::new("undo", story).job(copying("arriving", "arrived\n")).job(copying("daily", DAILY))
 }
 
 /// An input is corrected, and another arrives. A job with these choices meets an outsider that adds only new files. The

@@ -6,7 +6,6 @@ use gristmill_engine::output::table::{MAX_MANIFEST, State, Table};
 use gristmill_server::api::data::care_job;
 
 use crate::cli::client::{Client, ClusterArgs, block_on};
-use crate::cli::commands::table::no_table;
 use crate::cli::output::Failure;
 use crate::client::ErrorKind;
 
@@ -47,8 +46,8 @@ impl Stored {
 pub(super) async fn state_of(client: &Client, name: &str) -> Result<State, Failure> {
     let manifest = format!("{}/{SUCCESS}", name.trim_end_matches('/'));
     let bytes = match client.get(&manifest).await {
-        Err(e) if e.kind() == ErrorKind::NotFound => return Err(no_table(name)),
+        Err(e) if e.kind() == ErrorKind::NotFound => return Err(Failure::NoTable(name.into())),
         download => download?.bytes(MAX_MANIFEST).await?,
     };
-    Ok(Table::from_bytes(&bytes).map_err(|_| no_table(name))?.state())
+    Ok(Table::from_bytes(&bytes).map_err(|_| Failure::NoTable(name.into()))?.state())
 }

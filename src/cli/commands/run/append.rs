@@ -88,6 +88,13 @@ impl<'f> TableSnapshot<'f> {
 
         self.check_settled(listing, named)?;
 
+        let mut lookups: Vec<Input> = Vec::new();
+        if self.flags.table.choices().mirror.is_some() {
+            let others = named.iter().filter(|(name, _)| !self.records(name));
+            lookups.extend(others.flat_map(|(_, inputs)| inputs).cloned());
+        }
+        let lookups: Vec<&Input> = lookups.iter().collect();
+
         let mut lists: Vec<&mut Vec<Input>> = Vec::new();
         if named.is_empty() {
             lists.push(&mut listing.inputs);
@@ -97,7 +104,8 @@ impl<'f> TableSnapshot<'f> {
         let offered: Vec<&Input> = lists.iter().flat_map(|inputs| inputs.iter()).collect();
         let files = files_of(&offered)?;
         let names: Vec<String> = files.iter().map(|file| file.name.clone()).collect();
-        let mut append = self.select(files, names.iter().map(String::as_str).zip(offered.clone()).collect())?;
+        let mut append =
+            self.select(files, names.iter().map(String::as_str).zip(offered.clone()).collect(), &lookups)?;
         for (name, input) in names.iter().zip(offered) {
             append.list_as(name, &input.name());
         }
@@ -143,16 +151,18 @@ impl<'f> TableSnapshot<'f> {
         Ok(Selection::new(self.table.as_ref(), &choices, sources, files).finish_unrecorded())
     }
 
-    /// Compares files with those that the table has recorded. `inputs` has the input of each file's name.
-    fn select(&self, files: Vec<File>, inputs: BTreeMap<&str, &Input>) -> Result<Append, Failure> {
+    /// Compares files with those that the table has recorded. `inputs` has the input of each file's name. `lookups` are
+    /// the other inputs of a mirror.
+    fn select(&self, files: Vec<File>, inputs: BTreeMap<&str, &Input>, lookups: &[&Input]) -> Result<Append, Failure> {
         let refused = |why| Error::Table { table: self.output.into(), why };
         let choices = self.flags.table.choices();
         let sources = sources_of(self.flags, self.specs, |input| self.records(input));
-        if choices.rebuilds
+        if (choices.rebuilds || choices.mirror.is_some())
             && let Some(table) = &self.table
             && let Some(folder) = source_of(self.output.as_os_str())
         {
-            table.check_overwrite(&folder, &sources, choices.rebuilds).map_err(refused)?;
+            let records_inputs = true;
+            table.check_overwrite(&folder, &sources, records_inputs).map_err(refused)?;
         }
 
         let mut selection = Selection::new(self.table.as_ref(), &choices, sources, files);
@@ -167,6 +177,11 @@ impl<'f> TableSnapshot<'f> {
             selection.set_home(home);
         }
         selection.find_moves(is_vacated);
+
+        let lookup_files = files_of(lookups)?;
+        selection.set_lookups(lookup_files.clone());
+        let mut inputs: BTreeMap<&str, &Input> = inputs;
+        inputs.extend(lookup_files.iter().map(|file| file.name.as_str()).zip(lookups.iter().copied()));
 
         compare::examine_files(&mut selection, &inputs)?;
         compare::look_up_unoffered(&mut selection)?;

@@ -66,6 +66,9 @@ impl<'f> Destination<'f> {
         let Some(accident) = accident::find(&report.counters, report.output_records, allows_empty) else {
             return Ok(());
         };
+        if appending.is_some_and(|appending| appending.append.is_share_of_mirror()) {
+            return Ok(());
+        }
         if accident.needs_rows_at_stake() && !self.replaces_rows(appending, report.output_records)? {
             return Ok(());
         }

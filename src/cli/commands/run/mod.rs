@@ -291,6 +291,7 @@ impl PreparedJob {
     pub(crate) fn notes(&self) -> Vec<String> {
         let mut notes = self.job.notes();
         notes.extend(inputs::notes(&self.listing, self.threads));
+        notes.extend(self.appending.as_ref().and_then(|appending| appending.append.note()).map(String::from));
         if self.has_nothing_new() && self.job.care().is_none() {
             notes.push("no input is new, so the output stays as it is".into());
         }

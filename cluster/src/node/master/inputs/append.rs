@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use gristmill_engine::error::Message;
 use gristmill_engine::input::Hidden;
-use gristmill_engine::output::table::{Append, Care, Changed, Choices, Dropped, Table, source_of};
+use gristmill_engine::output::table::{Append, Care, Changed, Choices, Dropped, Mirror, Table, source_of};
 use gristmill_engine::registry::Files;
 use gristmill_engine::steps::COLUMNS;
 use gristmill_proto::internal::v1 as wire;
@@ -54,6 +54,8 @@ fn choices_of(job: &Job) -> Choices {
         needs_new_partitions: answers.new_partitions,
         allows_empty: job.spec.allow_empty,
         since: answers.since,
+        mirror: answers.mirror.map(|script| Mirror { script, mixes_inputs: answers.mixes_inputs }),
+        undoes: answers.undo,
         time_ms: job.submitted_ms,
     }
 }
@@ -123,6 +125,7 @@ impl<E: MasterEnv> Operations<E> {
         };
         let mut found = BTreeMap::new();
         let mut all_patterns = Vec::new();
+        let mut lookups = Vec::new();
         for (input, patterns) in inputs {
             if is_unrecorded || spec::reads_once(spec, input) {
                 let hidden = Hidden::of_input(input);
@@ -134,21 +137,24 @@ impl<E: MasterEnv> Operations<E> {
                 }
                 found.insert(input.to_string(), objects);
                 all_patterns.extend_from_slice(patterns);
+            } else if choices.mirror.is_some() {
+                lookups.extend(self.find(patterns, Hidden::of_input(input)).await?);
             }
         }
 
         let objects: Vec<_> = found.values().flatten().cloned().collect();
-        let offer = Offer { patterns: &all_patterns, objects: &objects };
+        let offer = Offer { patterns: &all_patterns, objects: &objects, lookups: &lookups };
         if is_unrecorded {
             let append = publish::selection(store, table, &choices, offer).finish_unrecorded();
             return Ok(Begun { append, new: found });
         }
 
-        if choices.rebuilds
+        if (choices.rebuilds || choices.mirror.is_some())
             && let Some(table) = table
         {
             let own_folder = publish::known_as(store, &output.below());
-            let checked = table.check_overwrite(&own_folder, &publish::sources(store, &all_patterns), choices.rebuilds);
+            let records_inputs = true;
+            let checked = table.check_overwrite(&own_folder, &publish::sources(store, &all_patterns), records_inputs);
             checked.map_err(|why| failed(publish::refused(why)))?;
         }
 

@@ -1,6 +1,7 @@
 //! Decides which files a job with `--only-new` reads. A file is known by its source, its name within that, and its
 //! `content`. `moves` finds sources that have a new place, `renames` finds single files that have, and `upstream` follows
-//! a source that is a table. `rebuild` and `unrecorded` refuse jobs that could lose or double rows.
+//! a source that is a table. `rebuild` and `unrecorded` refuse jobs that could lose or double rows. `mirror` also
+//! follows deletions, and changes of the script.
 //!
 //! A [`Selection`] does no I/O. Its caller answers its questions, in this order:
 //!
@@ -12,6 +13,7 @@
 
 mod content;
 mod examiner;
+mod mirror;
 mod moves;
 mod reading;
 mod rebuild;
@@ -64,6 +66,8 @@ struct Offered {
 enum Stale {
     /// The input was merged with rows that the table has not had. A redo changes no row, so it needs no permission.
     Merged,
+    /// A mirror must lose its rows, or try its skipped records again.
+    Outdated,
     /// Holds the refusal for a job that has not asked for a redo.
     Changed(Message),
 }
@@ -85,15 +89,26 @@ pub struct Selection<'t> {
     /// The tables among the sources, by their folders.
     upstreams: BTreeMap<String, Table>,
     stale: BTreeMap<String, Stale>,
+
+    /// For a mirror: the recipe that it has recorded, the files of the job's other inputs, and their digests.
+    recipe: Option<Digest>,
+    lookups: Vec<File>,
+    lookup_digests: BTreeMap<String, Option<Digest>>,
 }
 
 impl<'t> Selection<'t> {
     /// `sources` are the folders that the user has named, each with a slash at its end. The source of a file outside
     /// of these is its own folder.
     pub fn new(table: Option<&'t Table>, choices: &Choices, sources: BTreeSet<String>, files: Vec<File>) -> Self {
+        let mut choices = *choices;
+        if choices.mirror.is_some() {
+            choices.changed = Some(Changed::Redo);
+            choices.allows_empty = true;
+        }
+
         let mut selection = Self {
-            choices: *choices,
-            append: Append::begin(table, choices),
+            choices,
+            append: Append::begin(table, &choices),
             parts: table.map_or(&[], |table| &table.manifest.parts),
             ledger: table.map(|table| table.log.ledger.clone()).unwrap_or_default(),
             is_revised: false,
@@ -103,6 +118,9 @@ impl<'t> Selection<'t> {
             unoffered_lens: BTreeMap::new(),
             upstreams: BTreeMap::new(),
             stale: BTreeMap::new(),
+            recipe: table.and_then(|table| table.log.recipe),
+            lookups: Vec::new(),
+            lookup_digests: BTreeMap::new(),
         };
 
         for File { name, len, version, has_exact_time } in files {
@@ -133,11 +151,12 @@ impl<'t> Selection<'t> {
     /// # Errors
     /// Fails, with the reason and a way out, if the job could double rows or keep wrong ones.
     pub fn finish(mut self) -> Result<Append, Message> {
+        self.append.recipe = self.choices.mirror.map(|mirror| self.recipe_of(mirror));
         if self.choices.rebuilds {
             self.check_rebuild()?;
-            self.forget(|_| true);
-            self.ledger.upstreams.clear();
-            self.is_revised = true;
+            self.forget_all();
+        } else if let Some(mirror) = self.choices.mirror {
+            self.follow_inputs(mirror)?;
         } else {
             self.settle_moves()?;
             self.follow_upstreams()?;
@@ -210,7 +229,8 @@ impl<'t> Selection<'t> {
 
             let is_partly_read = known.stamp == PARTLY_READ;
             let is_same = !is_partly_read && (is_immutable || file.is_same_as(known));
-            if !is_same && known.is_empty() {
+            // A job that reads whole files has a record for an empty one.
+            if !is_same && known.is_empty() && self.choices.mirror.is_none() {
                 were_empty.insert(name.clone());
             } else if is_same || self.choices.changed == Some(Changed::Accept) {
                 known.describe(file);
@@ -220,6 +240,12 @@ impl<'t> Selection<'t> {
             }
         }
         self.forget(|name| were_empty.contains(name));
+    }
+
+    fn forget_all(&mut self) {
+        self.forget(|_| true);
+        self.ledger.upstreams.clear();
+        self.is_revised = true;
     }
 
     /// Forgets recorded inputs, so that the job reads those that it is offered. Returns their batches.

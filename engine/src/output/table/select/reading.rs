@@ -39,7 +39,8 @@ impl Selection<'_> {
             }
         }
 
-        let sought = if unknown.is_empty() { Sought::default() } else { self.sought() };
+        let seeks_renames = !unknown.is_empty() && self.choices.mirror.is_none();
+        let sought = if seeks_renames { self.sought() } else { Sought::default() };
         let mut bytes_left = max_new_bytes;
         let mut packed_bytes_left = MAX_UNPACKED_BYTES;
         let mut chosen = Vec::new();
@@ -60,7 +61,9 @@ impl Selection<'_> {
         }
 
         let latest = sought.latest;
-        chosen.into_iter().map(move |(name, len, unpacks)| Examiner::new(name, len, unpacks, latest.clone()))
+        let of_inputs =
+            chosen.into_iter().map(move |(name, len, unpacks)| Examiner::new(name, len, unpacks, latest.clone()));
+        self.examiners_of_lookups().into_iter().chain(of_inputs)
     }
 
     fn sought(&self) -> Sought {
@@ -91,6 +94,9 @@ impl Selection<'_> {
 
     /// Takes the findings of one of [`Selection::examiners`].
     pub fn add_examined(&mut self, examined: Examined) {
+        if let Some(digest) = self.lookup_digests.get_mut(&examined.name) {
+            *digest = Some(examined.digest);
+        }
         if let Some(file) = self.files.get_mut(&examined.name) {
             file.digest = Some(examined.digest);
             file.content = examined.content;

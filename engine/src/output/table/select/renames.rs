@@ -72,6 +72,10 @@ struct Rename {
 impl Selection<'_> {
     /// The recorded inputs that the job is not offered, and of which it must know whether they still exist.
     pub fn unoffered(&mut self) -> BTreeSet<String> {
+        if self.choices.mirror.is_some() && !self.choices.rebuilds {
+            return BTreeSet::new();
+        }
+
         // The files of a source that the user says has moved are looked up in its new place.
         if self.choices.moved == Some(true) {
             let settled = self.settle_moves();

@@ -5,7 +5,7 @@ use super::Selection;
 use crate::error::{Advice, Message};
 use crate::output::table::ledger::{Known, UNTRACED};
 use crate::output::table::listed::split_extension;
-use crate::output::table::{Action, Table, with_records};
+use crate::output::table::{Action, Summary, Table, with_records};
 
 /// The files whose rows a table may have without a record of them.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -24,8 +24,9 @@ impl Unrecorded {
         }
 
         let commits = table.log.history.iter().map(|record| &record.summary);
-        let commits: Vec<_> =
-            commits.filter(|commit| !matches!(commit.action, Action::Compact | Action::Drop)).collect();
+        let only_marks = |commit: &Summary| !commit.mark.is_empty() && commit.added_rows == 0;
+        let is_care = |commit: &Summary| matches!(commit.action, Action::Compact | Action::Drop);
+        let commits: Vec<_> = commits.filter(|commit| !is_care(commit) && !only_marks(commit)).collect();
         if !table.has_inputs() && commits.iter().all(|commit| commit.inputs == 0) {
             return Self::AnyFile;
         }
@@ -38,7 +39,8 @@ impl Unrecorded {
             return Self::AnyFile;
         }
 
-        let adds_rows = matches!(latest.action, Action::Append | Action::Replace) && latest.added_rows > 0;
+        let adds_rows =
+            matches!(latest.action, Action::Append | Action::Replace | Action::Redo) && latest.added_rows > 0;
         if adds_rows && latest.inputs == 0 { Self::NewSources } else { Self::Nothing }
     }
 }

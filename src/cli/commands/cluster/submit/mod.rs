@@ -374,6 +374,7 @@ fn spec(
         replace_partitions: flags.table.replace_partitions,
         only_new: flags.table.only_new.clone(),
         allow_empty: flags.table.allow_empty,
+        mark: flags.table.mark.clone().unwrap_or_default(),
         skip_bad_records: flags.skip_bad_records,
         priority: flags.priority,
         max_attempts: flags.max_attempts.or(job.attempts()).unwrap_or(0),
@@ -401,6 +402,9 @@ fn table_choices(choices: &Choices) -> Option<api::TableChoices> {
         already_added: choices.already_added,
         drop_deleted: choices.drops_deleted,
         new_partitions: choices.needs_new_partitions,
+        mirror: choices.mirror.map(|mirror| mirror.script),
+        mixes_inputs: choices.mirror.is_some_and(|mirror| mirror.mixes_inputs),
+        undo: choices.undoes,
     };
     if answers == api::TableChoices::default() { None } else { Some(answers) }
 }
