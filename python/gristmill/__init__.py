@@ -46,8 +46,10 @@ __all__ += [
     "open_files",
     "prune_calls",
     "saved_calls",
+    "together",
 ]
 __all__ += [
+    "read_calls",
     "read_csv",
     "read_dataset",
     "read_files",
@@ -88,7 +90,7 @@ if TYPE_CHECKING:
     from gristmill._dataset.joins import JoinOptions
     from gristmill._dataset.options import Options
     from gristmill._dataset.result import Result, result_of
-    from gristmill._dataset.saved_calls import SavedCalls, prune_calls, saved_calls
+    from gristmill._dataset.saved_calls import SavedCalls, prune_calls, read_calls, saved_calls
     from gristmill._dataset.sources import (
         from_list,
         open_files,
@@ -102,6 +104,7 @@ if TYPE_CHECKING:
         run,
     )
     from gristmill._dataset.table import Table, TableState
+    from gristmill._dataset.together import together
     from gristmill._dataset.write_options import WriteOptions
 else:
 
@@ -120,6 +123,7 @@ else:
             "_dataset.result",
             "_dataset.write_options",
             "_dataset.saved_calls",
+            "_dataset.together",
         )
         if name in __all__:
             for module_name in modules:

@@ -18,7 +18,9 @@ def run(path: str, code: str, checkpoint: str = "shop/kept", rest: str = "", ide
     """Writes a script whose function is `code`, and returns the line of that function."""
     Path(path).parent.mkdir(parents=True, exist_ok=True)
     Path(path).write_text(f"{code}\n{rest}")
-    return homes.line_of(Checkpoint(checkpoint, cluster=None, retries_failed=True), identity, os.path.realpath(path), code, "ask")
+    return homes.line_of(
+        Checkpoint(checkpoint, cluster=None, retries_failed=True, saves_arguments=True), identity, os.path.realpath(path), code, "ask"
+    )
 
 
 def test_an_edit_keeps_the_line_and_another_script_gets_its_own() -> None:

@@ -8,6 +8,7 @@ from itertools import chain, islice
 from time import perf_counter
 from typing import TYPE_CHECKING, Iterator, Mapping, NamedTuple, Sequence
 
+from gristmill._calls import tables
 from gristmill._calls.attempts import skip_of
 from gristmill._calls.copies import Packed, is_flat, packed, snapshot, unpacked
 from gristmill._calls.function import FLAT, Function
@@ -315,6 +316,9 @@ class Actors(Window):
         reason = crash["what"]
         if has_streamed:
             raise UserError(f"{reason}; its first results were already passed on")
+
+        if part.rows == item.rows:
+            tables.save_error(self.task.streams, tables.NO_TICKET, item.key, reason)
 
         record = unpacked(item.data)
         if item.is_run:

@@ -14,7 +14,7 @@ from typing import Callable, Iterable, Iterator, NamedTuple
 
 from gristmill._calls import opened, tables
 from gristmill._calls.actor import Actor
-from gristmill._calls.attempts import Attempts, react_to, skip_of
+from gristmill._calls.attempts import Attempts, is_record_error, react_to, skip_of
 from gristmill._calls.copies import Changes, packed, unpacked
 from gristmill._calls.function import Function, halves
 from gristmill._calls.messages import Attempt, Message, Step
@@ -377,6 +377,8 @@ class Callee:
         scope.take()
 
         message = react_to(error, self.function, attempt)
+        if message.topic in (Topic.FAILED, Topic.SKIPPED) and is_record_error(error):
+            tables.save_error(self.streams, attempt.call, item.key, error)
         if message.topic is Topic.FAILED:
             return self.report_fatal(error)
         if message.topic is Topic.RETRY:

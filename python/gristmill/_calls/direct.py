@@ -9,7 +9,7 @@ from __future__ import annotations
 from time import perf_counter
 from typing import Any, Callable, Iterator, Sequence
 
-from gristmill._calls import opened, tables
+from gristmill._calls import answers, opened, tables
 from gristmill._calls.attempts import Attempts
 from gristmill._calls.copies import packed_if_exact, unpacked
 from gristmill._calls.outcomes import MAX_RESULT_BYTES, Files, Outcome
@@ -47,6 +47,7 @@ class DirectCalls:
         self.arguments: list[bytes] = []
         self.values: list[Any] = []
         self.numbers: list[int] = []
+        self.readable: list[bytes] = []
         self.task.cleanups.callback(self.send)
 
     def results(self, records: Records) -> Iterator[Record]:
@@ -64,13 +65,23 @@ class DirectCalls:
         counts = scope.counts
         calls = [attempts.function.call]
         sees_files = self.table.version is None
+        keeps_arguments = self.saved_calls.keeps_arguments
+        readable = b""
         for record in records:
             argument = argument_of(record, fields)
+            if keeps_arguments:
+                readable = answers.readable(self.table, record, argument)
+
             counts_before = counts.copy()
             file_reads = context.file_reads
             scope.opened = None
             started = perf_counter()
-            results = call(record)
+            try:
+                results = call(record)
+            except Exception as error:
+                key = self.key_of(argument, readable)
+                tables.save_error(self.task.streams, NO_TICKET, key, error)
+                raise
             is_slow = perf_counter() - started > QUICK_SECONDS
             if attempts.retried:
                 record = attempts.called_with(record)
@@ -86,15 +97,28 @@ class DirectCalls:
                 self.arguments.append(argument)
                 self.values.append(value)
                 self.numbers.append(next(tables.NUMBERS))
+                if keeps_arguments:
+                    self.readable.append(readable)
             else:
                 own_counts = added(counts_before, counts)
-                saved = self.save(record, argument, results, own_counts, has_read_file, files)
+                key = self.key_of(argument, readable)
+                saved = self.save(record, key, results, own_counts, has_read_file, files)
                 if saved and self.is_strict and not is_plain and MODEL_MARK in saved[0]:
                     results = self.as_restored(results[0], saved[0])
 
             if is_slow or len(self.values) >= MAX_UNSENT:
                 self.send()
             yield from results
+
+    def key_of(self, argument: bytes, readable: bytes) -> bytes:
+        """A packed `Key`. It is empty if the call cannot be saved."""
+        if not argument:
+            return b""
+
+        key = Key(tuple(self.table), argument, next(tables.NUMBERS), self.task.scope.file, "")
+        if self.saved_calls.keeps_arguments:
+            key = key._replace(readable=(readable,))
+        return key.packed()
 
     def value_in(self, results: Sequence[Record]) -> Any:
         """What the function has returned, or for a filter whether that was true."""
@@ -132,7 +156,7 @@ class DirectCalls:
     def save(
         self,
         record: Record,
-        argument: bytes,
+        key: bytes,
         results: Sequence[Record],
         counts: dict[str, int],
         reads_file: bool,
@@ -140,7 +164,7 @@ class DirectCalls:
     ) -> list[bytes]:
         """Returns the packed results that it has saved."""
         self.saved_calls.count_made(1)
-        if not argument:
+        if not key:
             self.saved_calls.note_unsaved()
             return []
         if self.watch.evidence():
@@ -154,10 +178,9 @@ class DirectCalls:
                 return []
             packed_results.append(data)
 
-        key = Key(tuple(self.table), argument, next(tables.NUMBERS), self.task.scope.file, "")
         outcome = Outcome(packed_results, (counts, []))
         used = tables.FILE if reads_file else ""
-        packed_key = tables.key_after_call(key.packed(), record)
+        packed_key = tables.key_after_call(key, record)
         tables.save(self.task.streams, NO_TICKET, packed_key, outcome, used, files)
         return packed_results
 
@@ -169,10 +192,12 @@ class DirectCalls:
         streams = self.task.streams
         # If a later run reused these calls, it would not see the function's state.
         if not self.watch.evidence():
-            tables.write(streams, NO_TICKET, self.table, self.arguments, self.values, self.numbers)
+            calls = self.arguments, self.values, self.numbers
+            tables.write(streams, NO_TICKET, self.table, *calls, readable=self.readable)
         self.arguments.clear()
         self.values.clear()
         self.numbers.clear()
+        self.readable.clear()
 
 
 def added(before: dict[str, int], after: dict[str, int]) -> dict[str, int]:

@@ -13,13 +13,15 @@ from itertools import chain, islice
 from operator import itemgetter
 from typing import Any, Callable, Iterator, Mapping, NamedTuple, Sequence
 
-from gristmill._calls import arguments, opened, partial, tables
+from gristmill._calls import answers, arguments, opened, partial, tables
+from gristmill._calls.answers import BATCH_METHODS, BY_CELLS, BY_ROWS
 from gristmill._calls.copies import unpacked
 from gristmill._calls.function import Function
 from gristmill._calls.outcomes import Outcome
 from gristmill._calls.tables import MISSING, Key, Saved, Table
 from gristmill._codec.declared_results import Returns
 from gristmill._script.values import PLAIN
+from gristmill._task import figures
 from gristmill._task.frames import Up
 from gristmill._task.task import Task
 from gristmill._task.writer import Record, Records
@@ -28,9 +30,6 @@ from gristmill._task.writer import Record, Records
 SIMPLE_METHODS = ("map", "with_column", "filter", "map_values")
 # The methods that can use each other's calls, if the function does not change its row.
 COLUMN_METHODS = {"map", "with_column"}
-# Stand for `map_batches` and `with_column` if the result of each row of a batch is saved by itself.
-BY_ROWS = "rows of batches"
-BY_CELLS = "cells of batches"
 # Maximum records that are looked up at a time.
 MAX_AHEAD = 4096
 COPYABLE_ITERATORS: tuple[type, ...] = (type(iter([])), type(iter(())), type(iter(range(0))))
@@ -62,6 +61,8 @@ class Policy(NamedTuple):
 
     # Whether the failed rows of a saved batch are called again.
     retries_failed: bool = False
+    # Whether a readable form of each argument is kept.
+    saves_arguments: bool = False
 
 
 class Listing(NamedTuple):
@@ -154,7 +155,10 @@ class SavedCalls:
         self.policy = policy
         self.returns = returns
         self.is_simple = table.method in SIMPLE_METHODS
-        self.is_batched = table.method in ("batches", "map_batches", "map_groups")
+        self.is_batched = table.method in BATCH_METHODS
+        self.keeps_arguments = bool(function) and policy.saves_arguments
+        if function:
+            figures.name_answers(table.function, function.call)
 
         # With a record's position, these decide which random numbers its call draws.
         self.seeds = ""
@@ -467,6 +471,8 @@ class SavedCalls:
 
         number = next(tables.NUMBERS)
         key = Key(tuple(table), argument, number, self.task.scope.file, self.seeds + position)
+        if self.keeps_arguments:
+            key = key._replace(readable=(answers.readable(table, record, argument),))
         if table.method == "map_batches":
             key = key._replace(records=len(record), failed_with=self.failed_with)
         return key.packed()
@@ -481,6 +487,8 @@ class SavedCalls:
         first_number, *_ = islice(tables.NUMBERS, len(batch))
         file = self.task.scope.file
         key = Key(tuple(self.table), b"", first_number, file, self.seeds + position, rows=rows)
+        if self.keeps_arguments:
+            key = key._replace(readable=tuple(answers.readable_rows(self.table, batch, rows)))
         return key.packed()
 
     # Telling the user.

@@ -2,27 +2,34 @@
 
 A table maps arguments to the values of their calls. The program stores it, and knows nothing about
 either (runners/src/python/saved). A value is a `Saved`, or just what the function has returned if
-that is plain and nothing else has happened. Checkpoints hold all these, so their formats must stay
-compatible.
+that is plain and nothing else has happened. Two more tables may go with it, which only
+`listing.py` reads: one has the arguments, and one the errors. Checkpoints hold all these, so their
+formats must stay compatible.
 """
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import itertools
 import json
 import marshal
 import struct
-from typing import Any, NamedTuple, Sequence
+from typing import Any, Iterator, NamedTuple, Sequence
 
+from gristmill._calls import answers
 from gristmill._calls.arguments import of_record
+from gristmill._calls.attempts import BY_FUNCTION
 from gristmill._calls.copies import unpacked
 from gristmill._calls.outcomes import Files, Outcome
 from gristmill._calls.row_results import FAILED
 from gristmill._script.context import Tally
-from gristmill._script.values import PLAIN
+from gristmill._script.failures import Failure
+from gristmill._script.values import PLAIN, shown
+from gristmill._task import figures
 from gristmill._task.frames import MARSHAL_VERSION, TICKET, Up
 from gristmill._task.streams import Streams
+from gristmill._task.tracebacks import reason_of
 from gristmill._task.writer import Record
 
 # The ticket of a call that a task or a helper makes, rather than an actor.
@@ -38,6 +45,12 @@ MADE = "gristmill calls made"
 REUSED = "gristmill calls reused"
 # Numbers the calls of a task in the order of their records.
 NUMBERS = itertools.count()
+# What a stored table holds. A value of `ERRORS` is a text, and the readable form of the argument.
+CALLS = "calls"
+ARGUMENTS = "arguments"
+ERRORS = "errors"
+# Maximum bytes of a value whose answer a running job shows.
+MAX_SHOWN_BYTES = 256 << 10
 
 
 class Table(NamedTuple):
@@ -75,8 +88,18 @@ class Table(NamedTuple):
 
 
 @functools.lru_cache(maxsize=256)
-def description_of(table: Table) -> str:
-    return json.dumps(table._asdict())
+def description_of(table: Table, content: str = CALLS) -> str:
+    if content == CALLS:
+        return json.dumps(table._asdict())
+    # No search finds a table without the identity of a function.
+    of_calls = description_of(table)
+    return json.dumps({"function": "", "name": table.name, "content": content, "of": of_calls})
+
+
+def table_and_content(description: str) -> tuple[Table | None, str]:
+    """The reverse of `description_of`."""
+    members = json.loads(description)
+    return table_of(members.get("of", description)), members.get("content", CALLS)
 
 
 def table_of(description: str) -> Table | None:
@@ -113,6 +136,8 @@ class Key(NamedTuple):
     failed_with: str = ""
     # For a batch whose rows are saved one by one: their arguments. The first has `number`.
     rows: tuple[bytes, ...] = ()
+    # The readable form of the argument, or of each row. Empty if arguments are not kept.
+    readable: tuple[bytes, ...] = ()
 
     def packed(self) -> bytes:
         return marshal.dumps(tuple(self))
@@ -158,23 +183,87 @@ def write(
     values: Sequence[Any],
     numbers: Sequence[int],
     files: Files = (),
+    readable: Sequence[bytes] = (),
 ) -> None:
     if files:
         from gristmill._calls import opened
 
         values = opened.with_files(streams, ticket, files, values)
 
-    description = description_of(table).encode()
+    # The arguments go first, so that whoever reads a call finds its argument.
+    if readable:
+        send(streams, ticket, description_of(table, ARGUMENTS), arguments, readable, numbers)
+    send(streams, ticket, description_of(table), arguments, values, numbers)
+    if readable and figures.wants_answer(table.function):
+        show_answer(table, readable[-1], values[-1])
+
+
+def send(
+    streams: Streams,
+    ticket: int,
+    description: str,
+    arguments: Sequence[bytes],
+    values: Sequence[Any],
+    numbers: Sequence[int],
+) -> None:
+    encoded = description.encode()
     packed_values = list(map(marshal.dumps, values, itertools.repeat(MARSHAL_VERSION)))
     streams.write(
         Up.SAVE,
         TICKET.pack(ticket),
-        struct.pack("<I", len(description)),
-        description,
+        struct.pack("<I", len(encoded)),
+        encoded,
         listed(arguments),
         listed(packed_values),
         struct.pack(f"<{len(numbers)}Q", *numbers),
     )
+
+
+def show_answer(table: Table, readable: bytes, value: Any) -> None:
+    """Loading a result runs the user's code, whose errors must not fail the call."""
+    argument = answer = "..."
+    with contextlib.suppress(Exception):
+        if readable:
+            argument = shown(answers.argument_of(table, readable))
+        if len(marshal.dumps(value)) <= MAX_SHOWN_BYTES:
+            answer = shown(answers.answer_of(table, value))
+    figures.add_answer(table.function, argument, answer)
+
+
+def save_error(
+    streams: Streams, ticket: int, packed_key: bytes, error: Failure | BaseException | str
+) -> None:
+    """Notes that a call has failed for good. No later job is affected by that."""
+    if not packed_key:
+        return
+
+    if isinstance(error, BaseException):
+        error = reason_of(error)
+    elif not isinstance(error, str):
+        error = error.get("place", {}).get("reason") or error["what"]
+    key = Key(*marshal.loads(packed_key))
+    write_errors(streams, ticket, key, dict.fromkeys(range(len(key.rows) or 1), error))
+
+
+def write_errors(streams: Streams, ticket: int, key: Key, reasons: dict[int, str]) -> None:
+    """`reasons` has the error of each failed row of a batch whose rows are saved, or else one."""
+    table = Table(*key.table)
+    if not (table.name and reasons):
+        return
+
+    # Use the argument of the call that may succeed later, which then hides the error.
+    if table.method == "foreach":
+        table = table._replace(context=FILE)
+    all_arguments = key.rows or (key.argument,)
+    arguments = [table.with_context(all_arguments[row], key.file, "") for row in reasons]
+    values = [(reasons[row], key.readable[row] if key.readable else b"") for row in reasons]
+    numbers = [key.number + row for row in reasons]
+    send(streams, ticket, description_of(table, ERRORS), arguments, values, numbers)
+
+
+def reasons_in(outcome: Outcome) -> Iterator[str]:
+    _, skips = outcome.tally
+    return (reason[len(BY_FUNCTION) :] for reason, _, _ in skips)
 
 
 def save(
@@ -185,12 +274,14 @@ def save(
     context: str,
     files: Files = (),
 ) -> None:
-    """Saves an outcome, unless its call has failed for all of its records.
+    """Saves an outcome, or only its error if its call has failed for all of its records.
 
     `ticket` is the id of an actor's call. For `context`, see `Table`.
     """
-    if not packed_key or outcome.failure is not None:
+    if not packed_key:
         return
+    if outcome.failure is not None:
+        return save_error(streams, ticket, packed_key, outcome.failure)
 
     key = Key(*marshal.loads(packed_key))
     table = Table(*key.table)._replace(context=context)
@@ -204,12 +295,12 @@ def save(
     _, skips = outcome.tally
     if skips:
         if len(skips) >= key.records:
-            return
+            return write_errors(streams, ticket, key, {0: next(reasons_in(outcome))})
         table = table._replace(failed_with=key.failed_with)
 
     argument = table.with_context(key.argument, key.file, key.position)
     value = Saved(outcome.results, outcome.tally, table.method, table.column, table.fields)
-    write(streams, ticket, table, [argument], [tuple(value)], [key.number], files)
+    write(streams, ticket, table, [argument], [tuple(value)], [key.number], files, key.readable)
 
 
 def save_rows(
@@ -219,13 +310,19 @@ def save_rows(
     counts, _ = outcome.tally
     arguments = []
     values: list[tuple[bytes, dict[str, int]]] = []
-    numbers = []
+    saved_rows = []
+    failed_rows = []
     results = map(unpacked, outcome.results)
-    for number, (argument, result) in enumerate(zip(key.rows, results), key.number):
-        if argument and result != FAILED:
+    for row, (argument, result) in enumerate(zip(key.rows, results)):
+        if result == FAILED:
+            failed_rows.append(row)
+        elif argument:
             arguments.append(table.with_context(argument, key.file, key.position))
             values.append((result, {} if values else counts))
-            numbers.append(number)
+            saved_rows.append(row)
 
+    write_errors(streams, ticket, key, dict(zip(failed_rows, reasons_in(outcome))))
     if values:
-        write(streams, ticket, table, arguments, values, numbers, files)
+        numbers = [key.number + row for row in saved_rows]
+        readable = [key.readable[row] for row in saved_rows] if key.readable else []
+        write(streams, ticket, table, arguments, values, numbers, files, readable)

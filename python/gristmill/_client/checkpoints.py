@@ -109,7 +109,10 @@ def reserve(folder: str) -> bool:
 
 
 class Checkpoint:
-    def __init__(self, folder: str, cluster: Cluster | None, retries_failed: bool) -> None:
+    def __init__(
+        self, folder: str, cluster: Cluster | None, retries_failed: bool, saves_arguments: bool
+    ) -> None:
+        self.saves_arguments = saves_arguments
         self.folder = folder
         self.all_calls = os.path.join(folder, "_calls")
         self.retries_failed = retries_failed

@@ -63,6 +63,7 @@ class Place:
         is_attached: bool = False,
         checkpoint: Path | None = None,
         retry_failed: bool = True,
+        save_arguments: bool = True,
         seed: int | None = None,
         gpus: Sequence[str] | None = None,
     ) -> None:
@@ -87,7 +88,7 @@ class Place:
                     "a checkpoint on one machine is a local folder; for a bucket, use gm.connect"
                 )
             folder = os.fsdecode(checkpoint) if cluster else absolute(checkpoint)
-            self._checkpoint = Checkpoint(folder, cluster, retry_failed)
+            self._checkpoint = Checkpoint(folder, cluster, retry_failed, save_arguments)
 
         # For a cluster. `_detaches`: whether writes return as soon as they are submitted.
         # `_unchecked`: the required worker capabilities, or None once `_checked` has verified the
@@ -322,6 +323,7 @@ def local(
     temp_dir: Path | None = None,
     checkpoint: Path | None = None,
     retry_failed: bool = True,
+    save_arguments: bool = True,
     seed: int | None = None,
     skip_bad_records: int | None = None,
     progress: bool = True,
@@ -339,6 +341,8 @@ def local(
             missing or has changed.
         retry_failed: Whether the calls that have failed in an earlier run with this checkpoint are
             tried again. With False, a saved task or batch keeps its skipped records and nulls.
+        save_arguments: Whether the checkpoint keeps what each call has read, for `read_calls`, and
+            whether a running job shows its latest answers.
         seed: Makes the numbers that functions draw from `random` and `numpy.random` the same in
             every action and run, wherever the job runs.
         skip_bad_records: How many records a job may skip: those that cannot be read, and those of
@@ -366,6 +370,7 @@ def local(
         is_attached=is_attached,
         checkpoint=checkpoint,
         retry_failed=retry_failed,
+        save_arguments=save_arguments,
         seed=seed,
         gpus=None if gpus is None else gpu_ids(gpus),
     )
@@ -425,6 +430,7 @@ def connect(
     network: bool = False,
     checkpoint: Path | None = None,
     retry_failed: bool = True,
+    save_arguments: bool = True,
     seed: int | None = None,
     skip_bad_records: int | None = None,
     progress: bool = True,
@@ -457,6 +463,7 @@ def connect(
         checkpoint: A folder of the store that keeps the results of calls, for classes and functions
             with options.
         retry_failed: As for `local`.
+        save_arguments: As for `local`.
         seed: As for `local`.
         skip_bad_records: As for `local`.
         progress: As for `local`.
@@ -494,6 +501,7 @@ def connect(
         progress,
         checkpoint=checkpoint,
         retry_failed=retry_failed,
+        save_arguments=save_arguments,
         seed=seed,
     )
     place._name = None if name is None else str(name)

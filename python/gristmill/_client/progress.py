@@ -8,7 +8,7 @@ import json
 import shutil
 import sys
 import time
-from typing import Any, Mapping
+from typing import Any, Mapping, Sequence
 
 from gristmill._client import display
 from gristmill._script import logs, user_warnings
@@ -59,7 +59,7 @@ class Progress:
         """Shows a message of the session. Figures stay after the last one if calls have failed."""
         self.figures = message.get("figures", [])
         if "progress" in message:
-            self.update(message["progress"])
+            self.update(message["progress"], message.get("answers", []))
             return
 
         self.show([])
@@ -67,9 +67,9 @@ class Progress:
             for line in self.figures:
                 self.note(line)
 
-    def update(self, line: str) -> None:
+    def update(self, line: str, answers: Sequence[str] = ()) -> None:
         if self.is_shown and time.monotonic() - self.begun > DELAY:
-            self.show([line, *self.figures])
+            self.show([line, *self.figures, *answers])
 
     def note(self, text: str) -> None:
         """Prints a note from the program, or a line that a user function has printed."""

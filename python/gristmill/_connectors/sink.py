@@ -57,6 +57,20 @@ class Sink(abc.ABC):
             ...     return file.name
         """
 
+    def remove(self, batches: Iterator[Any]) -> Any:
+        """Like `write`, for rows that the destination must lose. Only `write_to` with `mirror`
+        calls it, before any `write`. Its receipts come first.
+
+        Args:
+            batches: The rows, as they were written.
+
+        Examples:
+            >>> def remove(self, batches):
+            ...     for rows in batches:
+            ...         self.client().delete(ids=[row["id"] for row in rows])
+        """
+        raise NotImplementedError
+
     @abc.abstractmethod
     def commit(self, receipts: list[Any]) -> Any:
         """Publishes the staged records. Your program calls it once, after all tasks have succeeded.
@@ -93,17 +107,18 @@ class Returned(NamedTuple):
     error: BaseException | None = None
 
 
-class Write(Batches):
-    """Runs `Sink.write` in its own thread, because a chain pushes records but `write` pulls them.
+class ToSink(Batches):
+    """Runs `write` or `remove` in its own thread, because a chain pushes records but a sink pulls.
 
     The two threads take turns.
     """
 
     is_external = True
 
-    def __init__(self, sink: Sink, size: int, format_: str) -> None:
+    def __init__(self, sink: Sink, method: str, size: int, format_: str) -> None:
         super().__init__(size, takes_tables=format_ != "list", stacks=format_ == "numpy")
         self.sink = sink
+        self.method = method
         self.format = format_
 
     def begin(self) -> None:
@@ -118,7 +133,7 @@ class Write(Batches):
 
     def run(self) -> None:
         try:
-            receipt = self.sink.write(self.batches())
+            receipt = getattr(self.sink, self.method)(self.batches())
             if isinstance(receipt, CoroutineType):
                 import asyncio
 
@@ -164,7 +179,7 @@ class Write(Batches):
             raise answer.error
         if not may_return:
             raise UserError(
-                f"{type(self.sink).__name__}.write must loop over all of its batches, "
+                f"{type(self.sink).__name__}.{self.method} must loop over all of its batches, "
                 "and then return one receipt"
             )
         return answer.receipt

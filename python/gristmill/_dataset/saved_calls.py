@@ -1,4 +1,4 @@
-"""Shows which calls a checkpoint holds, and removes them."""
+"""Shows which calls a checkpoint holds, reads them, and removes them."""
 
 from __future__ import annotations
 
@@ -6,12 +6,14 @@ from dataclasses import dataclass, field
 from datetime import datetime, timezone
 from typing import Any, Iterable
 
-from gristmill._calls.tables import Table, table_of
+from gristmill._calls.listing import SHARES
+from gristmill._calls.tables import CALLS, Table, table_and_content
 from gristmill._checkpoint.observing import BLOCK
 from gristmill._client import argument_types, places
 from gristmill._client.user_tracebacks import without_our_frames
+from gristmill._dataset.dataset import Dataset
 from gristmill._dataset.sources import from_list
-from gristmill._operators.saved_tables import SavedTables
+from gristmill._operators.saved_tables import ReadCalls, SavedTables
 
 
 @dataclass(frozen=True)
@@ -32,7 +34,7 @@ class SavedCalls:
     version: str | None
     """Its option `version`."""
     calls: int
-    """The number of calls."""
+    """The number of calls that have succeeded."""
     bytes: int
     """The size of their files."""
     saved: datetime
@@ -40,11 +42,15 @@ class SavedCalls:
     _tables: tuple[int, ...] = field(repr=False)
 
 
-def ask(request: object) -> list[Any]:
+def check_checkpoint() -> None:
     if not places.current()._checkpoint:
         raise ValueError(
             'there is no checkpoint here; choose one, as in gm.local(checkpoint="kept")'
         )
+
+
+def ask(request: object) -> list[Any]:
+    check_checkpoint()
     return list(from_list([request], parts=1)._results(SavedTables()))
 
 
@@ -64,12 +70,39 @@ def saved_calls() -> list[SavedCalls]:
     """
     by_function: dict[str, list[tuple[Table, dict[str, int]]]] = {}
     for summary in ask("all"):
-        table = table_of(summary["description"])
+        table, content = table_and_content(summary["description"])
+        if content != CALLS:
+            summary["calls"] = 0
         if table and table.method != BLOCK:
             by_function.setdefault(table.function, []).append((table, summary))
 
     found = [summed(tables) for tables in by_function.values()]
     return sorted(found, key=lambda calls: calls.saved, reverse=True)
+
+
+@without_our_frames
+def read_calls(function: str | None = None) -> Dataset[dict[str, Any]]:
+    """The calls in the checkpoint of the current place, also those of a job that still runs.
+
+    Each has its "function", its "version", its "argument", and its "answer" or its "error". They
+    come in no particular order.
+
+    Args:
+        function: The name of a function or a class. By default all that have options.
+
+    Examples:
+        >>> with gm.local(checkpoint="kept"):
+        ...     _ = gm.from_list(["7", "x"]).map(int, on_error="skip").count()
+        ...     calls = gm.read_calls("int").select("argument", "answer", "error")
+        ...     for call in calls.sort_by("argument").collect():
+        ...         print(*call.values())
+        7 7 None
+        x None ValueError: invalid literal for int() with base 10: 'x'
+    """
+    if function is not None:
+        argument_types.check_string("function", function)
+    check_checkpoint()
+    return from_list(list(range(SHARES)), parts=SHARES)._transformed(ReadCalls(function))
 
 
 def summed(tables: list[tuple[Table, dict[str, int]]]) -> SavedCalls:

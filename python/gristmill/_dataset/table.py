@@ -90,7 +90,9 @@ class Table:
         state = tables.state_of(place, self._name_at(place))
         for commit in state["commits"]:
             commit["time"] = datetime.fromtimestamp(commit.pop("time_ms") / 1000, timezone.utc)
+            commit.pop("mark", None)
 
+        state.pop("mark", None)
         state["partitions"] = {folder["name"]: folder["rows"] for folder in state["partitions"]}
         return TableState(**state)
 

@@ -4,7 +4,7 @@ get.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Literal, Sequence, TypedDict
+from typing import TYPE_CHECKING, Any, Container, Literal, Sequence, TypedDict
 
 from gristmill._client import tables
 from gristmill._client.errors import OutputExistsError
@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from gristmill._dataset.dataset import Dataset
 
 MODES = ("overwrite", "append", "replace_partitions")
+OF_MIRRORS = ("overwrite", "deleted", "dropped", "allow_empty", "max_file_rows", "max_file_size")
 # The values that the options of `only_new` take, each with the value of its flag.
 CHOICES: dict[str, dict[object, str]] = {
     "changed": {"accept": "accept", "redo": "redo"},
@@ -65,6 +66,13 @@ class WriteOptions(TypedDict, total=False):
 
     The others stay.
     """
+    mirror: bool
+    """Whether to keep the output equal to what a job over all files would write. The job adds the
+    rows of new files, replaces those of changed ones, and removes those of deleted ones, in one
+    commit. After an edit of the script, it computes all rows.
+
+    With `overwrite`, it computes all rows in any case, and may replace an output that is no mirror.
+    """
     only_new: bool | Dataset[Any] | Sequence[Dataset[Any]]
     """Whether the output records the files that the job reads. With `append`, the job reads only
     those that no earlier job has added. With `overwrite` or `replace_partitions`, it reads all.
@@ -88,7 +96,8 @@ class WriteOptions(TypedDict, total=False):
     By default new rows are added, and a job that would bring old ones back fails.
     """
     deleted: Literal["drop"] | None
-    """With `only_new` and `overwrite`: "drop" lets a rebuild lose the rows of deleted inputs.
+    """With `only_new` and `overwrite`: "drop" lets a rebuild lose the rows of deleted inputs. With
+    `mirror`, it lets the job go on although most inputs are gone.
 
     By default the job fails.
     """
@@ -124,7 +133,7 @@ class WriteOptions(TypedDict, total=False):
     """
 
 
-SWITCHES = (*MODES, "only_new", "per_run", "new_columns", "allow_empty")
+SWITCHES = (*MODES, "mirror", "only_new", "per_run", "new_columns", "allow_empty")
 takes_table_options = Keywords(WriteOptions, dict.fromkeys(SWITCHES, False))
 takes_text_options = takes_table_options.without("new_columns", "max_file_rows", "max_file_size")
 
@@ -139,6 +148,9 @@ def flags_of(options: WriteOptions, format_: str | None, is_partitioned: bool) -
         )
 
     flags: dict[str, Any] = dict(options)
+    if flags.pop("mirror", False):
+        flags = flags_of_mirror(flags, has_columns=bool(format_))
+
     only_new = flags.pop("only_new", False)
     modes = [name for name in MODES if flags.get(name)]
     if len(modes) > 1:
@@ -171,6 +183,18 @@ def flags_of(options: WriteOptions, format_: str | None, is_partitioned: bool) -
         if limit is not None and not isinstance(limit, str):
             flags[name] = at_least(1, limit, name)
     return flags
+
+
+def flags_of_mirror(options: dict[str, Any], has_columns: bool) -> dict[str, Any]:
+    """A mirror is a table with `only_new` that has an answer to each of its questions."""
+    for name, value in options.items():
+        is_given = value is not None and (value is not False or name in CHOICES)
+        if is_given and name not in OF_MIRRORS:
+            raise ValueError(f"a mirror takes no option {name}")
+
+    appends = not options.get("overwrite")
+    answers = {"only_new": True, "append": appends, "per_run": True, "new_columns": has_columns}
+    return {**options, **answers}
 
 
 def sources_read_once(node: Node, only_new: object) -> list[Files]:
@@ -243,13 +267,13 @@ def can_trace_inputs(place: Place, last: Node) -> bool:
     return not place._cluster or place._cluster.has_level(tables.ORIGINS_LEVEL) is not False
 
 
-def check_overwrite(place: Place, last: Node, path: str) -> None:
+def check_overwrite(place: Place, last: Node, path: str, stored: Container[Node] = ()) -> None:
     """Refuses to overwrite a nightly table with rows of files that the last job does not read.
 
     The program checks the files that a job does read.
     """
     is_cached = any(hides_files(node.operation) for node in nodes_of(last))
-    has_earlier_job = any(map(reads_files, jobs_before(last)))
+    has_earlier_job = any(map(reads_files, jobs_before(last, stored)))
     if not is_cached and not has_earlier_job:
         return
 

@@ -9,7 +9,7 @@ from gristmill._calls.awaiting import awaited
 from gristmill._client import argument_types, places
 from gristmill._client.paths import Path, listed, located
 from gristmill._client.user_tracebacks import without_our_frames
-from gristmill._connectors.sink import Sink, Write
+from gristmill._connectors.sink import Sink, ToSink
 from gristmill._dataset.across_rows import check_across_rows, functions_of_new_rows
 from gristmill._dataset.arguments import (
     Names,
@@ -21,7 +21,8 @@ from gristmill._dataset.arguments import (
 )
 from gristmill._dataset.base import Base, T, as_tables, with_columns
 from gristmill._dataset.options import Options, call_of, takes_options
-from gristmill._dataset.result import Detached, Result, written
+from gristmill._dataset.result import Result
+from gristmill._dataset.write import DEFERRED, Write, run_or_defer
 from gristmill._dataset.write_options import (
     WriteOptions,
     can_trace_inputs,
@@ -53,6 +54,24 @@ def table_sink(format_: str, columns: list[str], compress: object) -> Operator:
     return ends.AsRows(route, columns, keys, needs_keys, keeps_rows)
 
 
+def stage(
+    rows: Base[Any], sink: Sink, method: str, size: int, format_: str, schema: Any
+) -> list[Any]:
+    """Passes rows to a method of a sink, and returns the receipts."""
+    node = rows._node
+    operators: list[Operator] = []
+    if schema is not None:
+        tuple_columns: list[str] = []
+        operators.append(batches.Cast(storable(schema), tuple_columns))
+    elif format_ != "list":
+        node = as_tables(node)
+    operators.append(ToSink(sink, method, at_least(1, size, "size"), known_format(format_)))
+
+    action = rows._action(FunctionCapture(getattr(sink, method), "write_to", may_await=True))
+    action.feeds_sink = True
+    return list(rows._run(action, *operators, UNKEYED, node=node).values())
+
+
 class Writers(Base[T]):
     def _write(
         self,
@@ -70,6 +89,13 @@ class Writers(Base[T]):
         folder = listed(path)[0]
         flags.update(flags_of(options, format_, is_partitioned=bool(partition_by)))
         action.only_new = sources_read_once(self._node, options.get("only_new", False))
+        if options.get("mirror"):
+            from gristmill._plan.mirrors import Mirror, followed_files
+
+            action.only_new = followed_files(self._node)
+            shape = (format_, partition_by, flags.get("compress"), flags.get("escape_formulas"))
+            rows = self._node if parts is None else self._node.then(nodes.Repartition(parts))
+            action.mirror = Mirror(rows, action.only_new, shape)
         if options.get("replace_partitions"):
             action.replaced_table = folder if action.place._cluster else located(folder)
         partition_columns = column_names(
@@ -121,26 +147,23 @@ class Writers(Base[T]):
             sink = table_sink(format_, names, flags["compress"])
         else:
             sink = each.AsLines()
-        output = places.flags(
-            output=folder if action.place._cluster else located(folder),
-            output_format=format_,
-            empty_column=names or getattr(schema, "names", None),
-            **flags,
+        output = folder if action.place._cluster else located(folder)
+        empty_columns = names or getattr(schema, "names", None)
+        write = Write(
+            dataset=self,
+            action=action,
+            node=node,
+            sink=sink,
+            folder=folder,
+            output=output,
+            format=format_,
+            is_partitioned=bool(partition_columns),
+            options=options,
+            flags=places.flags(
+                output=output, output_format=format_, empty_column=empty_columns, **flags
+            ),
         )
-        self._run(action, sink, output=output, node=node)
-        if action.job and action.place._detaches:
-            return Detached(action.place, action.job, folder)
-
-        return Result(
-            written(folder, format_, is_partitioned=bool(partition_columns)),
-            self.counters,
-            self.bad_records,
-            self.profile,
-            self._skipped,
-            action.job,
-            path=folder,
-            rows=action.rows,
-        )
+        return run_or_defer(write)
 
     @without_our_frames
     @takes_text_options
@@ -314,6 +337,8 @@ class Writers(Base[T]):
         size: int = 8192,
         format: Tabular | Literal["list"] = "list",
         schema: Any = None,
+        mirror: Path | None = None,
+        deleted: Literal["drop"] | None = None,
     ) -> Any:
         """Writes the records to a database or another destination, exactly once or not at all.
         Returns the result of the sink's `commit`.
@@ -323,6 +348,10 @@ class Writers(Base[T]):
             size: The records in each batch. The last batch of a task may have fewer.
             format: As for `map_batches`.
             schema: A schema of pyarrow, which gives all batches the same columns and types.
+            mirror: A folder that remembers which rows the sink has. The sink then gets only the new
+                ones, and its `remove` gets those that are gone. If there are neither, the sink is
+                not called, and the result is None.
+            deleted: With `mirror`, as in `WriteOptions`.
 
         Examples:
             >>> class Rows(gm.Sink):
@@ -338,29 +367,32 @@ class Writers(Base[T]):
                 f"write_to takes an instance of a subclass of gristmill.Sink, not {sink!r}"
             )
 
-        try:
-            node = self._node
-            operators: list[Operator] = []
-            if schema is not None:
-                tuple_columns: list[str] = []
-                operators.append(batches.Cast(storable(schema), tuple_columns))
-            elif format != "list":
-                node = as_tables(node)
+        if DEFERRED.get() is not None:
+            raise ValueError("a sink cannot be written in a `together` block; write it afterwards")
 
-            size = at_least(1, size, "size")
-            operators.append(Write(sink, size, known_format(format)))
+        def deliver(added: Base[Any], removed: Base[Any] | None = None) -> Any:
+            try:
+                receipts = []
+                if removed is not None:
+                    receipts += stage(removed, sink, "remove", size, format, schema)
+                receipts += stage(added, sink, "write", size, format, schema)
+            except BaseException:
+                awaited(sink.abort())  # type: ignore[func-returns-value]
+                raise
 
-            capture = FunctionCapture(sink.write, "write_to", may_await=True)
-            action = self._action(capture)
-            action.feeds_sink = True
-            stored = self._run(action, *operators, UNKEYED, node=node)
-            receipts = list(stored.values())
-        except BaseException:
-            awaited(sink.abort())  # type: ignore[func-returns-value]
-            raise
+            # A failed commit may still have published the records, so do not call `abort`.
+            return awaited(sink.commit(receipts))
 
-        # A failed commit may still have published the records, so do not call `abort`.
-        return awaited(sink.commit(receipts))
+        if mirror is None:
+            if deleted is not None:
+                raise ValueError("deleted needs mirror")
+            return deliver(self)
+
+        from gristmill._dataset.mirrored_sink import update_sink
+
+        if type(sink).remove is Sink.remove:
+            raise TypeError(f"with mirror, {type(sink).__name__} needs a method remove")
+        return update_sink(self, listed(mirror)[0], deleted, deliver)
 
     @without_our_frames
     @takes_options.without("returns")

@@ -1,4 +1,4 @@
-"""Lets the calling program list and remove saved calls.
+"""Lets the calling program list, read and remove saved calls.
 
 A task does that on its behalf, so it works alike for a folder and for a cluster's store.
 """
@@ -21,3 +21,20 @@ class SavedTables(Each):
     def apply(self, requests: Records) -> Iterator[Record]:
         for request in requests:
             yield from tables.ask_about(self.task.streams, request) or ()
+
+
+class ReadCalls(Each):
+    """Each record is the number of a share. Its calls are the results."""
+
+    resizes = True
+    is_external = True
+    label = "read_calls"
+
+    def __init__(self, function: str | None) -> None:
+        self.function = function
+
+    def apply(self, shares: Records) -> Iterator[Record]:
+        from gristmill._calls.listing import Share, calls_in
+
+        for number in shares:
+            yield from calls_in(Share(self.task.streams, number), self.function)

@@ -55,12 +55,14 @@ from gristmill._plan.nodes import (
 from gristmill._plan.planner import Planner
 from gristmill._plan.probing import Prober
 from gristmill._plan.schema import Depth, Resolver
+from gristmill._plan.sharing import Shared
 from gristmill._script import logs, settings, user_warnings
 from gristmill._script.failures import FilesShareTask, KeepsState, Unstorable
 from gristmill._task.intake import take_intake
 from gristmill._worker import plan
 
 if TYPE_CHECKING:
+    from gristmill._plan.mirrors import Mirror
     from gristmill._plan.saving import Saving
 
 # Maximum records that `on_error` may skip per job, unless the place sets `skip_bad_records`.
@@ -97,6 +99,10 @@ class Action:
     # The sources for which the last job reads only the files that have not been added to its output
     # table yet.
     only_new: list[Files] = field(default_factory=list)
+    # Set if that table also follows changes of these files, and of the script.
+    mirror: Mirror | None = None
+    # The work that it has in common with other actions.
+    shared: Shared = field(default_factory=Shared)
     # The functions that must keep no state, because they get only the rows of those files.
     stateless: set[FunctionCapture] = field(default_factory=set)
     # The table whose partitions the last job replaces.
@@ -196,13 +202,19 @@ class Action:
         for_columns = stored_for_columns(last, resolver.unresolved) | resolver.to_inspect
         if for_columns and not self.may_add_jobs():
             for_columns = set()
-        waiting = jobs_before(last, for_columns)[::-1]
-        sampled = sampled_from(list(nodes_of(last)))
+        waiting = jobs_before(last, for_columns | self.shared.nodes)[::-1]
+        sampled = sampled_from(list(nodes_of(last))) | self.shared.sampled
 
-        # The nodes that are stored only for this action.
-        borrowed: dict[Node, ReadStored] = {}
+        # The nodes that are stored only for this action, or for those that share them.
+        borrowed = dict(self.shared.stored)
+        needed = set(nodes_of(last, ends=borrowed))
         while waiting:
             node = waiting.pop()
+            if node in borrowed and node in for_columns:
+                resolver.read_from(node, replace(borrowed[node], schema=resolver.to_keep(node)))
+            if node in borrowed or node not in needed:
+                continue
+
             flow = lowering.flow_of(node, borrowed)
             table_versions = self.table_versions(node, borrowed)
             if isinstance(node.operation, Head):
@@ -225,6 +237,8 @@ class Action:
                 continue
 
             borrowed[node] = read
+            if node in self.shared.nodes:
+                self.shared.stored[node] = read
             if node in for_columns:
                 resolver.read_from(node, replace(read, schema=resolver.to_keep(node)))
 
@@ -265,7 +279,9 @@ class Action:
             return resolver.schema_of(last, Depth.ALL)
 
     def resolver(self) -> Resolver:
-        prober = Prober(self.probe, not self.place._cluster, self.only_new)
+        # If a mirror's inferred types change, so does its plan, and it is computed anew.
+        read_once = [] if self.mirror else self.only_new
+        prober = Prober(self.probe, not self.place._cluster, read_once)
         return Resolver(prober, self.inspects_keys)
 
     def probe(self, flow: Flow, sink: Operator, take: int | None) -> Stored:
@@ -507,7 +523,8 @@ class Action:
             fields["watched"] = stateful.watched(
                 planner, captures, place._is_attached, self.stateless
             )
-        if saving:
+        if saving and place._checkpoint:
+            fields["saves_arguments"] = place._checkpoint.saves_arguments
             fields["identities"] = saving.call_identities
             fields["imports"] = saving.imports
             fields["retries_failed"] = saving.settings["retries_failed"]
@@ -559,6 +576,10 @@ class Action:
             step_require=needs.capabilities,
             step_concurrency=needs.concurrency,
         )
+        if self.mirror and any(source in self.only_new for source in planner.inputs.values()):
+            opened_log = saving.opened_log if saving else None
+            plan_flags += self.mirror.flags(planner, place, seeds, opened_log)
+
         is_serial = self.is_serial and take is not None
         report = self.ship(
             fields, references, needed_classes, [*plan_flags, *arguments], is_serial, stream, saving

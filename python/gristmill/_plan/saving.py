@@ -146,6 +146,16 @@ def take_call_identities(
     return identities
 
 
+def main_of(is_attached: bool) -> fingerprints.Main:
+    from gristmill._plan import shipping
+
+    script = vars(sys.modules["__main__"])
+    live_variables = script if is_attached else None
+    installed = fingerprints.installed_once(shipped=None)
+    path = script.get("__file__")
+    return fingerprints.Main(path, live_variables, pickled=shipping.pickled, installed=installed)
+
+
 def saving_of(
     planner: Planner,
     checkpoint: Checkpoint,
@@ -159,14 +169,7 @@ def saving_of(
     `draws` means that the functions use random numbers. If this process then repeats a completed
     job, nothing is reused. For `variables`, see `Identities`.
     """
-    from gristmill._plan import shipping
-
-    script = vars(sys.modules["__main__"])
-    live_variables = script if is_attached else None
-    installed = fingerprints.installed_once(shipped=None)
-    path = script.get("__file__")
-    main = fingerprints.Main(path, live_variables, pickled=shipping.pickled, installed=installed)
-
+    main = main_of(is_attached)
     common = {f"the seed of {name}": seed for name, seed in seeds.items()}
     code = dict(functions_of(planner))
     tasks = fingerprints.of_functions(code, common, main)

@@ -9,11 +9,12 @@ from __future__ import annotations
 import math
 import sys
 import threading
+import time
 import traceback
 from collections import defaultdict
 from itertools import compress, repeat
 from operator import length_hint
-from typing import Any, Dict, Iterable, Iterator, Mapping, NamedTuple, Sequence, Tuple
+from typing import Any, Dict, Iterator, List, Mapping, NamedTuple, Sequence, Tuple
 
 from gristmill._codec.batches import Empty
 from gristmill._codec.tables import FailedRow, Unsettled, Whole
@@ -27,16 +28,26 @@ Figures = Dict[str, Any]
 # A function's name, a kind of error or `RETRIED`, the number of calls, and an error's text.
 Incident = Tuple[str, str, int, str]
 RETRIED = ""
+# When a call has ended, in milliseconds since 1970, and the texts of its argument and its answer.
+Answer = Tuple[int, str, str]
+Taken = Tuple[List[Incident], Dict[str, List[Answer]]]
 # Maximum kinds of errors that an interpreter tells apart. Further ones count as `OTHER_ERRORS`.
 MAX_KINDS = 100
 OTHER_ERRORS = "other errors"
 # Maximum source lines and kinds of errors that are reported for a function.
 MAX_DETAILS = 3
+# Minimum seconds between two answers of a function that an interpreter shows.
+ANSWER_INTERVAL = 0.3
 LIST_ITERATOR: type = type(iter([]))
 
 # The number of calls, and the text of the first error, by function and kind. Calls in several
 # threads may fail at once.
 incidents: dict[tuple[str, str], tuple[int, str]] = {}
+# By the identity of a function's saved calls: its latest answers, when it shows the next, and its
+# name in the current task.
+answers: dict[str, list[Answer]] = {}
+next_answer_times: dict[str, float] = {}
+answering_names: dict[str, str | None] = {}
 LOCK = threading.Lock()
 
 
@@ -78,16 +89,39 @@ def count_failure(function: UserFunction, error: BaseException, status: int | No
     add(name, kind, count=1, example=example)
 
 
-def take() -> list[Incident]:
+def name_answers(identity: str, function: UserFunction) -> None:
+    answering_names[identity] = name_of(function)
+
+
+def wants_answer(identity: str) -> bool:
+    return time.monotonic() >= next_answer_times.get(identity, 0.0)
+
+
+def add_answer(identity: str, argument: str, answer: str) -> None:
+    next_answer_times[identity] = time.monotonic() + ANSWER_INTERVAL
+    keep_latest(identity, [(time.time_ns() // 1_000_000, argument, answer)])
+
+
+def keep_latest(identity: str, added: list[Answer]) -> None:
+    with LOCK:
+        answers[identity] = sorted([*answers.get(identity, ()), *added])[-MAX_DETAILS:]
+
+
+def take() -> Taken:
     with LOCK:
         taken = [(*key, count, example) for key, (count, example) in incidents.items()]
         incidents.clear()
-    return taken
+        latest = answers.copy()
+        answers.clear()
+    return taken, latest
 
 
-def merge(others: Iterable[Incident]) -> None:
-    for incident in others:
+def merge(others: Taken) -> None:
+    other_incidents, other_answers = others
+    for incident in other_incidents:
         add(*incident)
+    for identity, added in other_answers.items():
+        keep_latest(identity, added)
 
 
 class Count:
@@ -246,7 +280,19 @@ def of_task(step: int, flows: Sequence[Flow]) -> list[Figures]:
     for name, kinds in incidents_by_function().items():
         if name in by_name:
             add_incidents(by_name[name], kinds)
+
+    for identity, latest in answers.copy().items():
+        name = answering_names.get(identity) or ""
+        if name in by_name:
+            by_name[name]["answers"] = [
+                {"name": printable(argument), "example": printable(answer), "amount": time_ms}
+                for time_ms, argument, answer in latest
+            ]
     return functions
+
+
+def printable(text: str) -> str:
+    return text.encode("utf-8", "replace").decode()
 
 
 def incidents_by_function() -> dict[str, dict[str, tuple[int, str]]]:

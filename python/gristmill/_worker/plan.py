@@ -110,6 +110,7 @@ class Plan:
         identities: Mapping[str, Mapping[int, Identity]] | None = None,
         imports: Mapping[str, Mapping[int, Sequence[Any]]] | None = None,
         retries_failed: bool = False,
+        saves_arguments: bool = False,
         watched: Mapping[str, Any] | None = None,
         remote: Sequence[int] = (),
     ) -> None:
@@ -121,7 +122,7 @@ class Plan:
         self.chains = chains
         self.identities = identities or {}
         self.imports = imports or {}
-        self.policy = Policy(retries_failed)
+        self.policy = Policy(retries_failed, saves_arguments)
         watches = Watched(**watched or {})
         self.actor_config = ActorConfig(
             functions, seeds, local_actors, instances or {}, watches, Instances(watches), remote

@@ -63,8 +63,9 @@ fn read_folder(root: &Path, folder: &str, files: &mut Vec<(&str, &str)>) -> io::
 
 const EMBEDDED: Programs = package!(
     "": "__init__";
-    "_calls/": "__init__" "actor" "actors" "ahead" "arguments" "attempts" "awaiting" "callee" "causes" "concurrent"
-        "copies" "direct" "file_events" "function" "helpers" "instances" "lane" "local_actor" "messages" "opened" "outcomes"
+    "_calls/": "__init__" "actor" "actors" "ahead" "answers" "arguments" "attempts" "awaiting" "callee" "causes" "concurrent"
+        "copies" "direct" "file_events" "function" "helpers" "instances" "lane" "listing"
+        "local_actor" "messages" "opened" "outcomes"
         "partial" "responses" "retry_on" "row_actors" "row_results" "runs" "saved" "tables" "verdicts" "waits"
         "watch" "window";
     "_checkpoint/": "__init__" "calls" "definitions" "file_states" "fingerprints" "guards" "library_state" "named_files"
@@ -78,9 +79,9 @@ const EMBEDDED: Programs = package!(
         "readings" "results" "rules" "schemas" "series" "tables" "tags" "tensors" "types" "values" "zones";
     "_connectors/": "__init__" "files" "fragments" "sink";
     "_dataset/": "__init__" "across_rows" "actions" "annotations" "arguments" "base" "cast_types" "check" "dataset"
-        "declarations" "given_records" "iteration" "joins" "keys_method" "keywords" "known_columns"
-        "options" "reading" "reprs" "result" "saved_calls" "service_options" "source_columns" "sources" "splits" "table" "totals"
-        "value_rules" "write_options" "writers";
+        "declarations" "given_records" "iteration" "joins" "keys_method" "keywords" "known_columns" "mirrored_sink"
+        "options" "reading" "reprs" "result" "saved_calls" "service_options" "source_columns" "sources" "splits" "table"
+        "together" "totals" "value_rules" "write" "write_options" "writers";
     "_importer/": "__init__" "calls" "folders" "keys" "staleness" "versions";
     "_job_file/": "__init__" "check" "counter_names" "fingerprints" "job" "operators" "shadowed_builtins" "state"
         "steps";
@@ -89,8 +90,9 @@ const EMBEDDED: Programs = package!(
         "skipped" "sums" "surveys" "totals" "turns" "views";
     "_plan/": "__init__" "actions" "captions" "captures" "category_filters" "cells" "claims" "class_arguments" "explain"
         "gpus" "graph" "homes" "identities" "inference" "inspection" "jobs" "joining" "late_values" "limited" "lowering"
-        "matching" "narrow_groups" "needs" "nodes" "orders" "origins" "physical" "planner" "probing" "reshaped"
-        "reshaping" "routes" "saving" "schema" "script_classes" "sent_values" "shipping" "stateful" "totals" "unsendable"
+        "matching" "mirrors" "narrow_groups" "needs" "nodes" "orders" "origins" "physical" "planner" "probing" "reshaped"
+        "reshaping" "routes" "saving" "schema" "script_classes" "sent_values"
+        "sharing" "shipping" "stateful" "totals" "unsendable"
         "workers";
     "_script/": "__init__" "assignments" "bytecode" "context" "digests" "effects" "expressions" "failures" "garbage" "generators"
         "holdings" "known_libraries" "literals" "logs" "masking" "memory" "module_values" "modules" "off_path" "open_files" "process"

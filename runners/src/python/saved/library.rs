@@ -39,6 +39,7 @@ struct State {
     /// The lock on a local job's folder.
     lock: Option<File>,
     has_read_logs: bool,
+    leaves_logs: bool,
     /// The calls from the logs of other jobs, if another worker puts them on the shelf, and the imported calls.
     unpublished: Vec<(TableName, Arc<Pack>)>,
     names: Option<BTreeSet<TableName>>,
@@ -81,12 +82,18 @@ impl Library {
         Ok(&self.folder)
     }
 
+    /// Leaves the logs of other jobs where they are, unless this job has already read them. A job that still runs on a
+    /// cluster would otherwise repeat the calls of a task that it retries.
+    pub(super) fn leave_logs(&self) {
+        lock(&self.state).leaves_logs = true;
+    }
+
     /// Locks the state, after the logs of other jobs have been read.
     fn ready(&self, shelf: &Shelf) -> io::Result<std::sync::MutexGuard<'_, State>> {
         self.folder(shelf)?;
         let mut state = lock(&self.state);
         if !state.has_read_logs {
-            state.unpublished = self.read_other_logs(shelf)?;
+            state.unpublished = self.read_other_logs(shelf, state.leaves_logs)?;
             if let Some(import) = &self.import {
                 state.unpublished.extend(import::read(shelf, import, &self.folder)?.into_iter().map(named));
             }
@@ -96,7 +103,7 @@ impl Library {
     }
 
     /// Sorts the logs of other jobs into packs, and returns those that it has not put on the shelf.
-    fn read_other_logs(&self, shelf: &Shelf) -> io::Result<Vec<(TableName, Arc<Pack>)>> {
+    fn read_other_logs(&self, shelf: &Shelf, leaves_logs: bool) -> io::Result<Vec<(TableName, Arc<Pack>)>> {
         let logs = shelf.logs()?;
         let names: Vec<_> = logs.iter().map(|log| log.name.as_str()).collect();
         let mut kept: BTreeSet<_> = logs.iter().filter(|log| log.is_open).map(|log| log.name.clone()).collect();
@@ -118,9 +125,12 @@ impl Library {
         })?;
         let drafts = sorter.finish()?;
 
-        if let Shelf::Store(store, _) = shelf
-            && (drafts.is_empty() || !self.becomes_tidier(store.as_ref())?)
-        {
+        let tidies = match shelf {
+            _ if leaves_logs => false,
+            Shelf::Folder(_) => true,
+            Shelf::Store(store, _) => !drafts.is_empty() && self.becomes_tidier(store.as_ref())?,
+        };
+        if !tidies {
             return Ok(drafts.into_iter().map(|draft| named(draft.pack)).collect());
         }
 

@@ -20,7 +20,7 @@ use super::log::{self, Batch, Key, LocalLog, long_digest, short_digest, split_co
 use super::search::{Search, Stock};
 use super::shelf::{Shelf, TableName, temporary_in, unless_missing};
 use super::tidy::Sorter;
-use super::{import, ledger};
+use super::{import, ledger, listing};
 
 /// The answer to `Take` ends with the value that crosses this many bytes.
 const ANSWER_BYTES: usize = 16 << 20;
@@ -40,6 +40,10 @@ enum Request {
     Remove(Vec<u64>),
     /// How many calls all tasks on this machine have taken from these tables since the last such request.
     Reused(Vec<u64>),
+    /// The tables of the functions with this name, or of all, to be read in pages.
+    Named(Option<String>),
+    /// Its answer is no JSON.
+    Page(listing::Page),
 }
 
 /// The attempt that borrows calls.
@@ -144,6 +148,8 @@ impl Loans {
     pub(crate) fn tables(&self, payload: &[u8]) -> io::Result<Vec<u8>> {
         let answer = match serde_json::from_slice(payload)? {
             Request::Like(description) => self.tables_like(TableName::of(description.as_bytes()))?,
+            Request::Named(name) => json!(listing::tables(&self.library, &self.shelf, name.as_deref())?),
+            Request::Page(page) => return listing::page(&self.library, &self.shelf, page),
             Request::All => json!(self.library.summaries(&self.shelf)?),
             Request::Remove(tables) => {
                 self.library.remove(&self.shelf, &tables)?;
@@ -169,7 +175,7 @@ impl Loans {
             }
         }
 
-        let has_namesake = names.iter().any(|name| name.name == wanted.name);
+        let has_namesake = names.iter().any(|name| name.name == wanted.name && name.has_calls());
         Ok(json!({ "tables": tables, "has_namesake": has_namesake }))
     }
 
@@ -293,12 +299,15 @@ impl Loans {
         let attempt = u64::from(self.borrower.attempt) << NUMBER_BITS;
         let run = self.library.run;
         let task = self.borrower.task;
+        let are_calls = TableName::of(description).has_calls();
         let mut content = Batch::begin(run, task, description);
         for ((argument, value), number) in arguments.iter().zip(values).zip(numbers) {
             let argument = long_digest(argument);
             let order = attempt | (u64::from_le_bytes(*number) % (1 << NUMBER_BITS));
             Batch::add(&mut content, argument, order, value);
-            self.add_to_list(state, table, Key { argument, task, run, order })?;
+            if are_calls {
+                self.add_to_list(state, table, Key { argument, task, run, order })?;
+            }
         }
 
         let entry = log::entry(&content);

@@ -7,11 +7,12 @@
 //!
 //! An argument can have several calls. A job's `library` hands each to only one record, so that equal records keep
 //! their own results. On a cluster, workers agree on that through a `ledger`. An attempt reaches all this as its `loans`.
-//! `import` adds the calls of formats 4 and 5 to a library.
+//! `import` adds the calls of formats 4 and 5 to a library, and `listing` reads them all for the user.
 
 mod import;
 mod ledger;
 pub(crate) mod library;
+mod listing;
 pub(crate) mod loans;
 pub(crate) mod log;
 mod pack;

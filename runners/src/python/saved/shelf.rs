@@ -58,6 +58,11 @@ impl TableName {
         }
     }
 
+    /// A table without the identity of a function holds the arguments or the errors of another table's calls.
+    pub(super) fn has_calls(&self) -> bool {
+        self.function != short_digest(b"")
+    }
+
     fn of_pack(file: &str) -> Option<Self> {
         let mut digests = file.strip_prefix("packs/")?.split('-').map(|hex| u64::from_str_radix(hex, 16).ok());
         Some(Self { function: digests.next()??, name: digests.next()??, table: digests.next()?? })

@@ -161,13 +161,18 @@ impl Scan<'_> {
     }
 }
 
-/// Merges two or more packs of one table.
-fn merge(packs: &[&Pack], folder: &Path) -> io::Result<Draft> {
-    let mut writer = Writer::new(folder, packs.iter().map(|pack| u64::from(pack.calls)).sum())?;
+/// Passes the intact calls of a table's packs to `visit`, from the key `first` on, until it returns `false`. They come
+/// in the order of their keys, and each only once.
+pub(super) fn visit_calls(
+    packs: &[&Pack],
+    first: Key,
+    mut visit: impl FnMut(Key, &[u8]) -> io::Result<bool>,
+) -> io::Result<()> {
     let mut scans = Vec::new();
     let mut next_keys = BinaryHeap::new();
     for (index, pack) in packs.iter().enumerate() {
-        let mut scan = Scan { pack, block: Block::default(), numbers: 0..pack.calls, current: Slot([0; SLOT_LEN]) };
+        let numbers = pack.slots_near(first.argument).start..pack.calls;
+        let mut scan = Scan { pack, block: Block::default(), numbers, current: Slot([0; SLOT_LEN]) };
         if let Some(key) = scan.advance()? {
             next_keys.push(Reverse((key, index)));
         }
@@ -175,16 +180,27 @@ fn merge(packs: &[&Pack], folder: &Path) -> io::Result<Draft> {
     }
 
     let mut value = Vec::new();
+    let mut last_key = None;
     while let Some(Reverse((key, index))) = next_keys.pop() {
         let scan = &mut scans[index];
         value.clear();
-        if scan.pack.value(&scan.current, &mut value)? {
-            writer.add(key, &value)?;
+        if key >= first && last_key != Some(key) && scan.pack.value(&scan.current, &mut value)? {
+            last_key = Some(key);
+            if !visit(key, &value)? {
+                break;
+            }
         }
         if let Some(key) = scan.advance()? {
             next_keys.push(Reverse((key, index)));
         }
     }
+    Ok(())
+}
+
+/// Merges two or more packs of one table.
+fn merge(packs: &[&Pack], folder: &Path) -> io::Result<Draft> {
+    let mut writer = Writer::new(folder, packs.iter().map(|pack| u64::from(pack.calls)).sum())?;
+    visit_calls(packs, Key::default(), |key, value| writer.add(key, value).map(|()| true))?;
     writer.finish(&packs[0].table)
 }
 
