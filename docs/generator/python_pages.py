@@ -47,9 +47,9 @@ OTHERS = {
         "read_skipped from_list"
     ),
     "Where jobs run": ("local in_process connect Place"),
-    "Results": ("Result result_of Profile"),
+    "Results": ("Result result_of together Profile"),
     "Tables": ("Table TableState"),
-    "Saved calls": ("saved_calls prune_calls SavedCalls"),
+    "Saved calls": ("read_calls saved_calls prune_calls SavedCalls"),
     "Inside your functions": ("counter status input_file interpreter"),
     "Job files": ("run step until params"),
     "Exceptions": (
