@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import collections
+import dataclasses
 import os
 import sys
 from pathlib import Path
@@ -109,8 +111,51 @@ def test_arguments_are_kept_only_if_that_is_allowed() -> None:
 
 def test_a_large_cell_is_left_out() -> None:
     with gm.local(checkpoint="kept"):
-        gm.from_list([{"path": "a.jpg", "bytes": bytes(1 << 20)}]).map(len, version="1").count()
+        gm.from_list([{"path": "a.jpg", "bytes": bytes(3000)}]).map(len, version="1").count()
         assert calls() == [({"path": "a.jpg"}, 2, None)]
+
+
+@dataclasses.dataclass(frozen=True)
+class Cell:
+    text: str
+    nbytes: None = None
+
+
+def test_odd_objects_fail_neither_their_job_nor_its_reader() -> None:
+    class Fields(Dict[str, Any]):
+        pass
+
+    @dataclasses.dataclass
+    class Tree:
+        children: list[Any]
+
+    def answer(cell: Cell) -> list[Any]:
+        tree = Tree([])
+        tree.children.append(Tree([tree]))
+        return [Fields(a=1), collections.defaultdict(list, b=[tree])]
+
+    with gm.local(checkpoint="kept"):
+        gm.from_list([Cell(LONG)]).map(answer, version="1").count()
+        assert calls()[0][1] == [{"a": 1}, {"b": [{"children": [{"children": [None]}]}]}]
+
+
+def test_a_success_hides_the_error_of_a_call_that_knows_its_file() -> None:
+    Path("in").write_text("x\n")
+    with gm.local(checkpoint="kept"):
+        rows = gm.read_text("in").map(lambda text: gm.input_file() and parse(text), version="1")
+        pytest.raises(ValueError, rows.count)
+        Path("mended").touch()
+        rows.count()
+        assert calls() == [("x", 1, None)]
+
+
+def test_a_crash_within_a_batch_is_the_error_of_its_row() -> None:
+    def crash(texts: list[str]) -> list[str]:
+        return os._exit(3) if "x" in texts else texts
+
+    with gm.local(checkpoint="kept"):
+        gm.from_list(["a", "x", "c"], parts=1).map_batches(crash, save="rows", on_error="skip").count()
+        assert [argument for argument, _, error in calls() if error] == ["x"]
 
 
 def test_many_calls_are_read_once_each() -> None:

@@ -317,8 +317,8 @@ class Actors(Window):
         if has_streamed:
             raise UserError(f"{reason}; its first results were already passed on")
 
-        if part.rows == item.rows:
-            tables.save_error(self.task.streams, tables.NO_TICKET, item.key, reason)
+        rows = range(row, row + part.rows)
+        tables.save_error(self.task.streams, tables.NO_TICKET, item.key, reason, rows)
 
         record = unpacked(item.data)
         if item.is_run:

@@ -9,12 +9,14 @@ from __future__ import annotations
 import io
 import marshal
 import pickle
+from collections import deque
 from typing import TYPE_CHECKING, Any, Sequence
 
 from gristmill._calls import arguments, row_results
 from gristmill._calls.arguments import ABSENT, DIGESTED, NO_ROW, PICKLED
 from gristmill._calls.copies import ARROW, WITH_NAMES, NamingUnpickler, packed, unpacked
 from gristmill._codec import classes, libraries
+from gristmill._codec.arrow import name_of
 from gristmill._codec.nearest import as_rows
 from gristmill._codec.tables import FailedRow, Whole
 from gristmill._script.masking import masked
@@ -27,8 +29,10 @@ if TYPE_CHECKING:
 BY_ROWS = "rows of batches"
 BY_CELLS = "cells of batches"
 BATCH_METHODS = ("batches", "map_batches", "map_groups")
-# Maximum bytes of an argument that is kept. A row keeps its other cells if one is larger.
+# Maximum bytes of an argument that is kept, and of bytes or an array in it. Images would otherwise
+# make a checkpoint as large as its input. A row keeps its other cells if one is larger.
 MAX_BYTES = 64 << 10
+MAX_BINARY_BYTES = 2 << 10
 
 
 def readable(table: Table, record: Record, argument: bytes) -> bytes:
@@ -36,12 +40,25 @@ def readable(table: Table, record: Record, argument: bytes) -> bytes:
     if not argument.startswith((DIGESTED, NO_ROW + DIGESTED)):
         return masked(argument)
 
-    if table.method in BATCH_METHODS:
-        is_small = type(record) is list or record.nbytes <= MAX_BYTES
-        data = packed(record, is_batch=True) if is_small and has_few_bytes(record) else b""
-    else:
-        data = NO_ROW + PICKLED + arguments.pickled(without_large_cells(part_read(table, record)))
+    # Pickling runs the user's code, whose errors must not fail the call.
+    try:
+        data = in_full(table, record)
+    except Exception:
+        return b""
     return masked(data) if len(data) <= MAX_BYTES else b""
+
+
+def in_full(table: Table, record: Record) -> bytes:
+    if table.method not in BATCH_METHODS:
+        value = without_large_cells(part_read(table, record))
+        return NO_ROW + PICKLED + arguments.pickled(value)
+
+    if type(record) is not list:
+        return packed(record, is_batch=True) if record.nbytes <= MAX_BYTES else b""
+
+    # Spare the pickling of a list whose first record shows that it is too large.
+    first_cells = record[0].values() if type(record[0]) is dict else record[:1]
+    return packed(record) if all(map(is_small, first_cells)) else b""
 
 
 def readable_rows(table: Table, batch: Record, row_arguments: Sequence[bytes]) -> list[bytes]:
@@ -50,24 +67,23 @@ def readable_rows(table: Table, batch: Record, row_arguments: Sequence[bytes]) -
 
     if type(batch) is not list:
         names = [name for name in batch.schema.names if name in (table.fields or (name,))]
-        batch = as_rows(batch.select([name for name in names if has_small_cells(batch[name])]))
+        names = [name for name in names if has_small_cells(batch[name])]
+        batch = as_rows(batch.select(names)) if names else [{}] * len(batch)
     return [readable(table, row, argument) for row, argument in zip(batch, row_arguments)]
 
 
 def has_small_cells(column: Any) -> bool:
-    return bool(column.nbytes <= MAX_BYTES * len(column))
+    is_text = "string" in name_of(column.type)
+    return is_text or bool(column.nbytes <= MAX_BINARY_BYTES * len(column))
 
 
-def has_few_bytes(batch: Record) -> bool:
-    """Spares the pickling of a list whose first record shows that it is too large."""
-    if type(batch) is not list or not batch:
-        return True
-    cells = batch[0].values() if type(batch[0]) is dict else batch[:1]
-    return sum(map(size_of, cells)) <= MAX_BYTES
-
-
-def size_of(cell: Any) -> int:
-    return len(cell) if isinstance(cell, (str, bytes)) else int(getattr(cell, "nbytes", 0))
+def is_small(cell: Any) -> bool:
+    if isinstance(cell, str):
+        return len(cell) < MAX_BYTES
+    if isinstance(cell, (bytes, bytearray)):
+        return len(cell) < MAX_BINARY_BYTES
+    size = cell.nbytes if hasattr(type(cell), "nbytes") else 0
+    return type(size) is not int or size < MAX_BINARY_BYTES
 
 
 def part_read(table: Table, record: Record) -> Any:
@@ -80,8 +96,8 @@ def part_read(table: Table, record: Record) -> Any:
 
 def without_large_cells(value: Any) -> Any:
     if type(value) is dict:
-        return {name: cell for name, cell in value.items() if size_of(cell) < MAX_BYTES}
-    return value if size_of(value) < MAX_BYTES else None
+        return {name: cell for name, cell in value.items() if is_small(cell)}
+    return value if is_small(value) else None
 
 
 def argument_of(table: Table, data: bytes) -> Any:
@@ -166,11 +182,22 @@ class StandIn:
     def __class_getitem__(cls, _: object) -> type:
         return cls
 
+    def __setitem__(self, key: Any, item: Any) -> None:
+        """For a subclass of `dict`."""
+        self.value = self.value or {}
+        self.value[key] = item
+
+    def extend(self, items: list[Any]) -> None:
+        """For a subclass of `list`."""
+        self.value = [*self.value, *items]
+
     def __setstate__(self, state: Any) -> None:
         # A class with slots has two dictionaries, and a model of pydantic nests its fields.
         if type(state) is tuple and len(state) == 2:
             state = {**(state[0] or {}), **(state[1] or {})}
-        self.value = state.get("__dict__", state) if type(state) is dict else state
+        if type(state) is dict and "__dict__" in state:
+            state = {**state["__dict__"], **(state.get("__pydantic_extra__") or {})}
+        self.value = self.value or state
 
 
 class Unpickler(NamingUnpickler):
@@ -189,13 +216,21 @@ def loaded(data: bytes) -> Any:
     return Unpickler(io.BytesIO(data[start:])).load()
 
 
-def plain(value: Any) -> Any:
-    """Replaces each `StandIn` by its fields."""
+def plain(value: Any, parents: tuple[int, ...] = ()) -> Any:
+    """Replaces each `StandIn` by its fields, and by None where it refers back to a parent."""
     kind = type(value)
     if kind is StandIn:
-        return plain(value.value)
-    if kind is dict:
-        return {plain(key): plain(item) for key, item in value.items()}
-    if kind in (list, tuple, set, frozenset):
-        return kind(map(plain, value))
+        return None if id(value) in parents else plain(value.value, (*parents, id(value)))
+    if isinstance(value, dict):
+        return {hashable(key): plain(item, parents) for key, item in value.items()}
+    if kind in (list, tuple, deque):
+        return kind(plain(item, parents) for item in value)
+    if kind in (set, frozenset):
+        return kind(map(hashable, value))
     return value
+
+
+def hashable(key: Any) -> Any:
+    if type(key) is not StandIn:
+        return tuple(map(hashable, key)) if type(key) is tuple else key
+    return hashable(tuple(key.value.values()) if type(key.value) is dict else key.value)

@@ -9,7 +9,7 @@ import json
 import marshal
 import struct
 from collections import defaultdict
-from typing import Any, Iterator, NamedTuple, Tuple
+from typing import Any, Callable, Iterator, NamedTuple, Tuple
 
 from gristmill._calls import answers, tables
 from gristmill._calls.attempts import BY_FUNCTION
@@ -69,7 +69,7 @@ def calls_in(share: Share, name: str | None) -> Iterator[dict[str, Any]]:
 
 def calls_of_function(share: Share, ids: dict[Table, dict[str, int]]) -> Iterator[dict[str, Any]]:
     """An argument has its latest error, unless one of its calls has succeeded."""
-    errors: dict[Key, tuple[Key, Table, str, bytes]] = {}
+    errors: dict[Key, tuple[Key, Table, str | None, bytes]] = {}
     for table, ids_by_content in ids.items():
         for key, (reason, argument) in share.entries(ids_by_content.get(ERRORS)):
             if key[DIGEST] not in errors or errors[key[DIGEST]][0] < key[AGE]:
@@ -80,10 +80,12 @@ def calls_of_function(share: Share, ids: dict[Table, dict[str, int]]) -> Iterato
         kept_arguments = share.entries(ids_by_content.get(ARGUMENTS))
         for key, value, argument in with_arguments(calls, kept_arguments):
             errors.pop(key[DIGEST], None)
-            yield row_of(table, argument, answers.answer_of(table, value), error_in(table, value))
+            answer = loaded_or_text(answers.answer_of, table, value)
+            yield row_of(table, argument, answer, error_in(table, value))
 
     for _, table, reason, argument in errors.values():
-        yield row_of(table, argument, answer=None, error=reason)
+        if reason is not None:
+            yield row_of(table, argument, answer=None, error=reason)
 
 
 def with_arguments(
@@ -105,11 +107,19 @@ def error_in(table: Table, value: Any) -> str | None:
     return reason[len(BY_FUNCTION) :]
 
 
+def loaded_or_text(load: Callable[[Table, Any], Any], table: Table, data: Any) -> Any:
+    """One value that cannot be loaded must not hide all others."""
+    try:
+        return load(table, data)
+    except Exception as error:
+        return f"(cannot be loaded: {type(error).__name__}: {error})"
+
+
 def row_of(table: Table, argument: bytes, answer: Any, error: str | None) -> dict[str, Any]:
     return {
         "function": table.name,
         "version": table.version,
-        "argument": answers.argument_of(table, argument),
+        "argument": loaded_or_text(answers.argument_of, table, argument),
         "answer": answer,
         "error": error,
     }

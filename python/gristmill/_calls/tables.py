@@ -15,7 +15,7 @@ import itertools
 import json
 import marshal
 import struct
-from typing import Any, Iterator, NamedTuple, Sequence
+from typing import Any, Iterator, Mapping, NamedTuple, Sequence
 
 from gristmill._calls import answers
 from gristmill._calls.arguments import of_record
@@ -45,7 +45,8 @@ MADE = "gristmill calls made"
 REUSED = "gristmill calls reused"
 # Numbers the calls of a task in the order of their records.
 NUMBERS = itertools.count()
-# What a stored table holds. A value of `ERRORS` is a text, and the readable form of the argument.
+# What a stored table holds. A value of `ERRORS` is a text or None for a later success, and the
+# readable form of the argument.
 CALLS = "calls"
 ARGUMENTS = "arguments"
 ERRORS = "errors"
@@ -231,9 +232,13 @@ def show_answer(table: Table, readable: bytes, value: Any) -> None:
 
 
 def save_error(
-    streams: Streams, ticket: int, packed_key: bytes, error: Failure | BaseException | str
+    streams: Streams,
+    ticket: int,
+    packed_key: bytes,
+    error: Failure | BaseException | str,
+    rows: range | None = None,
 ) -> None:
-    """Notes that a call has failed for good. No later job is affected by that."""
+    """Notes that a call has failed for good, or these rows of it. That affects no later job."""
     if not packed_key:
         return
 
@@ -242,10 +247,13 @@ def save_error(
     elif not isinstance(error, str):
         error = error.get("place", {}).get("reason") or error["what"]
     key = Key(*marshal.loads(packed_key))
-    write_errors(streams, ticket, key, dict.fromkeys(range(len(key.rows) or 1), error))
+    failed_rows = (rows or range(len(key.rows))) if key.rows else [0]
+    write_errors(streams, ticket, key, dict.fromkeys(failed_rows, error))
 
 
-def write_errors(streams: Streams, ticket: int, key: Key, reasons: dict[int, str]) -> None:
+def write_errors(
+    streams: Streams, ticket: int, key: Key, reasons: Mapping[int, str | None]
+) -> None:
     """`reasons` has the error of each failed row of a batch whose rows are saved, or else one."""
     table = Table(*key.table)
     if not (table.name and reasons):
@@ -256,7 +264,10 @@ def write_errors(streams: Streams, ticket: int, key: Key, reasons: dict[int, str
         table = table._replace(context=FILE)
     all_arguments = key.rows or (key.argument,)
     arguments = [table.with_context(all_arguments[row], key.file, "") for row in reasons]
-    values = [(reasons[row], key.readable[row] if key.readable else b"") for row in reasons]
+    values = [
+        (reason, key.readable[row] if reason and key.readable else b"")
+        for row, reason in reasons.items()
+    ]
     numbers = [key.number + row for row in reasons]
     send(streams, ticket, description_of(table, ERRORS), arguments, values, numbers)
 
@@ -285,6 +296,9 @@ def save(
 
     key = Key(*marshal.loads(packed_key))
     table = Table(*key.table)._replace(context=context)
+    if context and not outcome.tally[1]:
+        # An error lacks the context, so this call's own argument would not hide it.
+        write_errors(streams, ticket, key, dict.fromkeys(range(len(key.rows) or 1)))
     if table.method == "foreach" and not context:
         # It is called for its effect, which an equal record of another file must have too.
         table = table._replace(context=FILE)

@@ -555,7 +555,7 @@ class Action:
         )
         limited = limited_of(planner, place._cluster)
         description = {
-            **planner.description(bool(place._cluster)),
+            **planner.description(bool(place._cluster), is_seeded=bool(seeds)),
             **job_settings,
             **limited.settings,
         }

@@ -586,7 +586,8 @@ class Planner:
 
         return any(operator.depends_on_task_boundaries for operator in self.operators())
 
-    def description(self, on_cluster: bool) -> physical.Steps:
+    def description(self, on_cluster: bool, is_seeded: bool = False) -> physical.Steps:
+        """A seeded job keeps its tasks, because they decide its numbers, and get no helpers."""
         inputs = [
             physical.Input(name=name, format=source.format if isinstance(source, Files) else None)
             for name, source in self.inputs.items()
@@ -603,7 +604,7 @@ class Planner:
                     routes[name]["keeps_tasks"] = True
 
                 size = batch_to_fill(self.chains[name], self.saves_calls)
-                if size and has_record_per_file(self.inputs.get(source["name"])):
+                if size and not is_seeded and has_record_per_file(self.inputs.get(source["name"])):
                     routes[name]["batch_files"] = size
 
         numbered = list(enumerate(self.steps))

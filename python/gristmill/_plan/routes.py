@@ -106,15 +106,18 @@ def batch_to_fill(chain: Sequence[Operator], saves_calls: bool) -> int | None:
     """The `size` that the user has chosen for the chain's first model: a function over batches
     that is a class or has options.
     """
+    sizes = []
     for batcher, caller in zip(chain, chain[1:]):
-        function = caller.function_with_options
-        if not (function and type(batcher) is Batches and batcher.size < BATCH_ROWS):
+        if type(batcher) is not Batches:
             continue
 
         # A checkpoint of 0.2.0 may hold whole batches, which other borders would not find.
-        keeps_borders = saves_calls and not (function.saves_rows or function.requires)
-        return None if keeps_borders else batcher.size
-    return None
+        function = caller.function_with_options
+        if saves_calls and not (function and (function.saves_rows or function.requires)):
+            return None
+        if function and batcher.size < BATCH_ROWS:
+            sizes.append(batcher.size)
+    return sizes[0] if sizes else None
 
 
 def route_into(sort: Step) -> physical.Route:
