@@ -278,3 +278,40 @@ def test_a_sink_is_told_which_rows_to_add_and_to_remove() -> None:
 
     edited = words().with_column("word", lambda row: row["word"].replace("corn", "maize"))
     assert edited.write_to(Index(), mirror="state", schema=pa.schema({"name": "string", "word": "string"})) == (1, 1)
+
+
+def test_a_file_may_move_to_the_other_side_of_a_union() -> None:
+    def update(left: str, right: str) -> list[str]:
+        sides = [gm.read_text([f"docs/{name}" for name in names]) for names in (left, right)]
+        rows = sides[0].map(str.lower).union(sides[1].map(str.upper))
+        return sorted(rows.write_text("index", mirror=True).output)
+
+    put(a="a", b="b", c="c", d="d")
+    assert update("ab", "cd") == ["C", "D", "a", "b"]
+    assert update("ac", "bd") == ["B", "D", "a", "c"]
+
+    with pytest.raises(ValueError, match="listed twice"):
+        update("aa", "bd")
+
+
+def test_a_renamed_folder_of_a_lookup_counts_as_a_change() -> None:
+    def update() -> list[str]:
+        labels = gm.read_files("labels/*/*").map(lambda file: {"word": "oats", "label": file["path"].split("/")[1]})
+        return [row["label"] for row in words().join(labels, on="word").write_json("index", mirror=True).output]
+
+    put(a="oats")
+    os.makedirs("labels/old")
+    Path("labels/old/oats").write_text("a grain")
+    assert update() == ["old"]
+    os.rename("labels/old", "labels/new")
+    assert update() == ["new"]
+
+
+def test_a_type_that_only_earlier_rows_had_names_the_way_out() -> None:
+    put(a='{"n": null}', b='{"n": "five"}')
+    gm.read_json("docs").write_parquet("index", mirror=True)
+    put(b='{"n": 5}')
+    with pytest.raises(gm.DataError, match="once with overwrite=True"):
+        gm.read_json("docs").write_parquet("index", mirror=True)
+    result = gm.read_json("docs").write_parquet("index", mirror=True, overwrite=True)
+    assert {row["n"] for row in result.output} == {None, 5}

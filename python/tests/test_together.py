@@ -10,6 +10,7 @@ from typing import Any, Dict
 
 import cloudpickle
 import gristmill as gm
+import pyarrow.dataset
 import pytest
 from gristmill._dataset import together
 
@@ -156,3 +157,87 @@ def test_nothing_is_written_before_the_block_ends_well() -> None:
         rows.write_json("second")
         rows.write_json("first")
     assert os.listdir() == ["first"]
+
+
+@pytest.mark.all_cases
+@pytest.mark.parametrize("checkpoint", [None, "calls"])
+@pytest.mark.parametrize("second", ["mirror", "overwrite"])
+def test_no_row_gets_the_answer_of_another(checkpoint: str | None, second: str) -> None:
+    for night in range(2):
+        arrive(".", night)
+        rows = gm.read_json("logs").with_column("id", lambda row: os.urandom(8).hex())
+        with gm.local(checkpoint=checkpoint), gm.together():
+            ids = rows.select("n", "id").write_json("ids", mirror=True)
+            whole = rows.write_parquet("whole", **MODES[second])
+
+    assert len({row["id"] for row in ids.output}) == 80
+    new_ids, new_rows = ({row["n"]: row["id"] for row in result.output if row["n"] >= 100} for result in (ids, whole))
+    assert new_ids == new_rows
+
+
+def append_twice(rows: gm.Dataset[Row], divisor: int = 1) -> list[int]:
+    with gm.together():
+        first = rows.write_json("first", append=True)
+        rows.map(lambda row: {"n": row["n"] // divisor}).write_json("second", append=True)
+    return numbers([first])
+
+
+def test_a_failure_takes_its_appends_back() -> None:
+    arrive(".", 0)
+    arrive(".", 1)
+    with pytest.raises(ZeroDivisionError):
+        append_twice(gm.read_json(["logs/0.json", "logs/1.json"]), divisor=0)
+    assert gm.Table("first").state().rows == 0
+    assert append_twice(gm.read_json("logs/0.json")) == list(range(40))
+
+
+@pytest.mark.all_cases
+@pytest.mark.parametrize("source", ["cache", "read_dataset"])
+def test_a_killed_run_is_known_by_its_sources(source: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    def die(*_: object) -> None:
+        raise KeyboardInterrupt
+
+    def rows_of(path: str) -> gm.Dataset[Row]:
+        if source == "read_dataset":
+            return gm.read_dataset(pyarrow.dataset.dataset(path, format="json"))
+        rows = gm.read_json(path).cache()
+        rows.count()
+        return rows
+
+    arrive(".", 0)
+    arrive(".", 1)
+    with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
+        patch.setattr(together, "add_mark", die)
+        append_twice(rows_of("logs/0.json"))
+
+    both = [*range(40), *range(100, 140)]
+    assert append_twice(rows_of("logs/1.json")) == both
+    assert append_twice(rows_of("logs/0.json")) == both
+    if source == "cache":
+        with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
+            patch.setattr(together, "add_mark", die)
+            append_twice(rows_of("logs"))
+        assert append_twice(gm.read_json("./logs/")) == sorted(2 * both)
+
+
+def test_functions_after_the_fork_still_know_their_files() -> None:
+    arrive(".", 0)
+    rows = gm.read_json("logs").with_column("is_kept", toss)
+    files = gm.open_files("logs").filter(lambda file: file.name.endswith(".json"))
+    with gm.together():
+        named = rows.with_column("file", lambda row: gm.input_file()).write_json("named")
+        plain = rows.write_json("plain")
+    with gm.together():
+        lines = files.map(lambda file: {"n": len(file.readlines())}).write_json("lines")
+        files.map(lambda file: {"name": file.name}).write_json("names")
+
+    assert named.output.collect() == [{**row, "file": "logs/0.json"} for row in plain.output]
+    assert numbers([lines]) == [40]
+
+
+def test_each_output_lists_the_records_that_a_common_function_has_skipped() -> None:
+    rows = gm.from_list(["1", "two"]).map(lambda text: {"n": int(text)}, on_error="skip")
+    with gm.together():
+        rows.write_json("first")
+        rows.write_csv("second")
+    assert [entry["record"] for output in ("first", "second") for entry in gm.read_skipped(output)] == ["two", "two"]

@@ -65,6 +65,7 @@ class DirectCalls:
         counts = scope.counts
         calls = [attempts.function.call]
         sees_files = self.table.version is None
+        has_context = bool(self.table.context)
         keeps_arguments = self.saved_calls.keeps_arguments
         readable = b""
         for record in records:
@@ -94,6 +95,8 @@ class DirectCalls:
             files = opened.files_of(calls, scope) if sees_files else ()
             has_effects = has_read_file or files or counts != counts_before
             if is_plain and argument and not has_effects and self.is_unchanged(record, argument):
+                if has_context:
+                    argument = self.table.with_context(argument, scope.file, position="")
                 self.arguments.append(argument)
                 self.values.append(value)
                 self.numbers.append(next(tables.NUMBERS))

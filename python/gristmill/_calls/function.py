@@ -92,6 +92,8 @@ class Function(NamedTuple):
     # The capabilities that its workers must have, and the GPUs of each of its interpreters.
     requires: tuple[str, ...] = ()
     gpus: float = 0
+    # Whether a saved call holds only for an equal record of the same file, whatever it reads.
+    is_pinned: bool = False
 
     @property
     def name(self) -> str:
@@ -273,6 +275,8 @@ class Function(NamedTuple):
         """Which columns of its argument the function reads, by its declaration or by its code."""
         if self.reads is not None:
             return Proof(frozenset(self.reads), obstacle="", is_literal=True)
+        if self.is_pinned:
+            return Proof(None, obstacle="several outputs share its calls", is_literal=False)
 
         proof = proof_of(self.call, self.arguments, is_batch=self.is_batched, others=others)
         if self.cost is None or proof.fields is None:

@@ -110,6 +110,8 @@ def table_for(function: Function, digest: str, fields: Sequence[str] | None) -> 
     added = [name for name, column in columns.items() if column.may_be_absent]
     if added and function.reads is None and function.version is None:
         settings.append(("added", added))
+    if function.is_pinned:
+        settings.append(("pinned", []))
 
     return Table(
         digest,
@@ -120,6 +122,8 @@ def table_for(function: Function, digest: str, fields: Sequence[str] | None) -> 
         fields=None if fields is None else tuple(fields),
         is_declared=function.reads is not None,
         settings=ascii(settings) if settings else "",
+        # Which files a batch spans depends on the job.
+        context=tables.FILE if function.is_pinned and not function.is_batched else "",
     )
 
 

@@ -295,7 +295,8 @@ def save(
         return save_error(streams, ticket, packed_key, outcome.failure)
 
     key = Key(*marshal.loads(packed_key))
-    table = Table(*key.table)._replace(context=context)
+    table = Table(*key.table)
+    table = table._replace(context=context or table.context)
     if context and not outcome.tally[1]:
         # An error lacks the context, so this call's own argument would not hide it.
         write_errors(streams, ticket, key, dict.fromkeys(range(len(key.rows) or 1)))

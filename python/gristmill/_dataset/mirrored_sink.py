@@ -33,7 +33,9 @@ def update_sink(
 
     # An earlier run may have died after the sink's commit. Repeat that change before the next one,
     # or the sink would keep rows that neither table lists.
-    result = catch_up(wanted, delivered, deliver, result=None)
+    result = None
+    if row_count(wanted) is not None:
+        result = catch_up(wanted, delivered, deliver, result)
 
     identified = Dataset(rows._node).with_column(DIGEST, digest_of)
     identified.write_parquet(wanted, mirror=True, deleted=deleted)
@@ -58,11 +60,16 @@ def catch_up(wanted: str, delivered: str, deliver: Deliver, result: Any) -> Any:
     return result
 
 
-def rows_in(table: str) -> Dataset[Any] | None:
+def row_count(table: str) -> int | None:
+    """None if the table does not exist."""
     try:
-        return read_parquet(table) if Table(table).state().rows else None
+        return Table(table).state().rows
     except InputNotFoundError:
         return None
+
+
+def rows_in(table: str) -> Dataset[Any] | None:
+    return read_parquet(table) if row_count(table) else None
 
 
 def missing_from(other: Dataset[Any] | None, rows: Dataset[Any] | None) -> Dataset[Any] | None:

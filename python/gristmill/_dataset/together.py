@@ -2,8 +2,8 @@
 
 Each output has a commit of its own. Most can simply be written again after a failure. A new folder
 or an append cannot, so it gets a *mark* with the id of its run. The set is complete once each
-append, or else the last folder, has that mark with `DONE`. The next run replaces what an incomplete
-one has written.
+append, or else the last folder, has that mark with `DONE`. A run that fails takes its appends
+back. The next run replaces what else an incomplete one has left.
 """
 
 from __future__ import annotations
@@ -30,9 +30,11 @@ from gristmill._dataset.sources import from_list
 from gristmill._dataset.write import DEFERRED, Write
 from gristmill._dataset.write_options import MODES, check_overwrite
 from gristmill._plan import sharing
-from gristmill._plan.nodes import ReadStored, files_of, nodes_of
+from gristmill._plan.actions import skips_bad_records
+from gristmill._plan.nodes import files_of, sources_of
 
 DONE = "-done"
+UNDONE = "-undone"
 MAX_WRITES = 64
 
 
@@ -110,18 +112,21 @@ def check(writes: list[Write]) -> None:
 
 @contextlib.contextmanager
 def sharing_work(writes: list[Write]) -> Iterator[None]:
-    """Stores the common results. A table that records its inputs must read these itself, and may
-    need other files than the rest. Then the writers share their calls through a checkpoint.
+    """Stores the common results. If a job must read its inputs itself, the writers share their
+    calls through a checkpoint instead.
     """
     lasts = [write.node for write in writes]
-    if len(writes) > 1 and any(write.action.only_new for write in writes):
-        for write, last in zip(writes, sharing.with_saved_calls(lasts)):
+    common = sharing.shared_by(lasts)
+    if len(writes) > 1 and (
+        any(map(lists_inputs, writes)) or sharing.would_lose_facts(lasts, common)
+    ):
+        is_lasting = any(write.action.place._checkpoint for write in writes)
+        for write, last in zip(writes, sharing.with_saved_calls(lasts, is_lasting)):
             write.node = last
         with temporary_checkpoints(writes):
             yield
         return
 
-    common = sharing.shared_by(lasts)
     for write in writes:
         write.action.shared = common
         if write.options.get("overwrite"):
@@ -130,6 +135,11 @@ def sharing_work(writes: list[Write]) -> Iterator[None]:
         yield
     finally:
         common.stored.clear()
+
+
+def lists_inputs(write: Write) -> bool:
+    """Whether its output records the files that it has read, or their bad records."""
+    return bool(write.action.only_new) or skips_bad_records(write.action.place)
 
 
 @contextlib.contextmanager
@@ -159,6 +169,7 @@ class Earlier(NamedTuple):
     # The version of its first commit.
     version: int
     is_done: bool
+    is_undone: bool
 
 
 @dataclass
@@ -178,7 +189,7 @@ class Marked:
 
         mark = commits[-1]["mark"]
         first = next(commit for commit in commits if run_of(commit["mark"]) == run_of(mark))
-        return Earlier(run_of(mark), first["version"], mark.endswith(DONE))
+        return Earlier(run_of(mark), first["version"], mark.endswith(DONE), mark.endswith(UNDONE))
 
 
 def commits_with(prefix: str, state: dict[str, Any] | None) -> list[dict[str, Any]]:
@@ -206,10 +217,17 @@ def marked_outputs(writes: list[Write]) -> list[Marked]:
 
 def digest_of_sources(write: Write) -> str:
     script = os.path.basename(getattr(sys.modules["__main__"], "__file__", ""))
-    paths = [files.paths for files in files_of(write.node)]
-    operations = [node.operation for node in nodes_of(write.node)]
-    origins = [read.stored.origin for read in operations if isinstance(read, ReadStored)]
-    return digest(script, paths, [origin for origin in origins if origin.startswith("list")])
+    place = write.action.place
+    names = set()
+    for source in sources_of(write.node):
+        if isinstance(source, str):
+            names.add(source)
+            continue
+        for path in source.paths:
+            names.add(
+                tables.name_of(place, path if place._cluster else located(path, source.folder))
+            )
+    return digest(script, sorted(names))
 
 
 def replace_incomplete_run(outputs: list[Marked]) -> None:
@@ -232,7 +250,7 @@ def replace_incomplete_run(outputs: list[Marked]) -> None:
             continue
 
         if is_plain_append(write):
-            if earlier and earlier.run in open_runs:
+            if earlier and earlier.run in open_runs and not earlier.is_undone:
                 since = output.state["version"]
                 write.flags += flags(undo_version=earlier.version, since_version=since)
             continue
@@ -245,16 +263,31 @@ def replace_incomplete_run(outputs: list[Marked]) -> None:
 
 def write_marked(outputs: list[Marked]) -> None:
     run = os.urandom(8).hex()
-    for output in outputs:
-        mark = f"{output.prefix}-{run}"
-        if output is outputs[-1]:
-            mark += DONE
-        output.write.result = output.write.run(*flags(set_mark=mark))
+    try:
+        for output in outputs:
+            mark = f"{output.prefix}-{run}"
+            if output is outputs[-1]:
+                mark += DONE
+            output.write.result = output.write.run(*flags(set_mark=mark))
+    except Exception:
+        # The repair may change the sources, and the next run would then not know these rows.
+        with contextlib.suppress(JobError):
+            for output in filter(lambda output: is_plain_append(output.write), outputs):
+                take_back(output, run)
+        raise
 
     for output in outputs[:-1]:
         if is_plain_append(output.write):
             add_mark(output.write, f"{output.prefix}-{run}{DONE}")
             check_not_replaced(output, run)
+
+
+def take_back(output: Marked, run: str) -> None:
+    state = state_of(output.write)
+    own = Marked(output.write, output.prefix, state).earlier()
+    if state and own and own.run == run:
+        undoing = flags(undo_version=own.version, since_version=state["version"])
+        add_mark(output.write, f"{output.prefix}-{run}{UNDONE}", *undoing)
 
 
 def check_not_replaced(output: Marked, run: str) -> None:
@@ -279,11 +312,11 @@ def state_of(write: Write) -> dict[str, Any] | None:
         return None
 
 
-def add_mark(write: Write, mark: str) -> None:
+def add_mark(write: Write, mark: str, *more_flags: str) -> None:
     """Commits no rows."""
     nothing: Dataset[Any] = from_list([])
     action = nothing._action()
     action.place = copy.copy(write.action.place)
     action.place._checkpoint = None
     output = flags(output=write.output, output_format=write.format, append=True, set_mark=mark)
-    nothing._run(action, write.sink, output=output)
+    nothing._run(action, write.sink, output=[*output, *more_flags])

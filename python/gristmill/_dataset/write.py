@@ -6,12 +6,20 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Any
 
+from gristmill._client.errors import DataError
 from gristmill._dataset.base import Base
 from gristmill._dataset.result import Detached, Result, written
 from gristmill._dataset.write_options import WriteOptions
 from gristmill._operators.base import Operator
 from gristmill._plan.actions import Action
 from gristmill._plan.nodes import Node
+
+# How engine/src/row/parquet/build.rs ends its errors about a column with two types.
+ONE_TYPE = "give it one type"
+EARLIER_TYPES = (
+    "a mirror keeps the types of its earlier rows; if no input has that type any more, write once "
+    "with overwrite=True, or delete {}"
+)
 
 
 @dataclass
@@ -32,7 +40,12 @@ class Write:
     def run(self, *more_flags: str) -> Result:
         action = self.action
         dataset = self.dataset
-        dataset._run(action, self.sink, output=[*self.flags, *more_flags], node=self.node)
+        try:
+            dataset._run(action, self.sink, output=[*self.flags, *more_flags], node=self.node)
+        except DataError as error:
+            if action.mirror and not self.options.get("overwrite") and ONE_TYPE in str(error):
+                error.args = (f"{error}\n{EARLIER_TYPES.format(self.folder)}",)
+            raise
         if action.job and action.place._detaches:
             return Detached(action.place, action.job, self.folder)
 

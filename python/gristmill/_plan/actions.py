@@ -51,6 +51,7 @@ from gristmill._plan.nodes import (
     files_of,
     nodes_of,
     reads_files,
+    sources_of,
 )
 from gristmill._plan.planner import Planner
 from gristmill._plan.probing import Prober
@@ -231,8 +232,8 @@ class Action:
             stored.table_versions = table_versions
             read = ReadStored(stored, is_table=flow.is_table)
             if node.is_cached:
-                schema = lowering.schema_of_cache(node)
-                node.replace_by(replace(read, schema=schema, hides_files=reads_files(node)))
+                read = replace(read, hides_files=reads_files(node), sources=sources_of(node))
+                node.replace_by(replace(read, schema=lowering.schema_of_cache(node)))
                 resolver.forget()
                 continue
 

@@ -7,8 +7,11 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import sys
 from dataclasses import dataclass
+from itertools import permutations
+from pathlib import PurePosixPath
 from typing import Mapping
 
 from gristmill._checkpoint import fingerprints, named_files, task_files
@@ -35,6 +38,7 @@ MIXING_NAMES: dict[type, str] = {
     nodes.Sort: "a sort",
 }
 SCRIPT_DIGITS = 15
+WILDCARD_AND_REST = re.compile(r"[^/]*[*?\[{].*")
 
 
 @dataclass
@@ -60,6 +64,7 @@ class Mirror:
             sorted(task_files.check(opened_log, Roots()).items()) if opened_log else [],
             json.dumps(steps, sort_keys=True),
             [spelling_of(files, place) for files in files_of(self.last)],
+            competing_paths(self.followed, place),
             sorted(place._variables.items()),
             self.shape,
         )
@@ -141,10 +146,27 @@ def followed_files(last: Node) -> list[Files]:
             "a mirror needs files that this job reads, without a cache, a limit, with_row_index or "
             "a random_split without a key between; otherwise write with overwrite=True"
         )
+    if any(len(set(files.paths)) < len(files.paths) for files in found[last]):
+        raise ValueError("a mirror reads each file once; remove the paths that are listed twice")
     return found[last]
+
+
+def paths_of(files: Files, place: Place) -> list[str]:
+    return files.paths if place._cluster else [located(path, files.folder) for path in files.paths]
 
 
 def spelling_of(files: Files, place: Place) -> str:
     """How the names of these files begin. Rows may hold such a name, or take columns from it."""
-    paths = files.paths if place._cluster else [located(path, files.folder) for path in files.paths]
+    paths = paths_of(files, place)
     return paths[0] if len(paths) == 1 else os.path.dirname(os.path.commonprefix(paths))
+
+
+def competing_paths(followed: list[Files], place: Place) -> list[list[str]]:
+    """The paths of each source, if a file could move from one to another. A table does not record
+    which source has read a file.
+    """
+    spellings = [spelling_of(files, place) for files in followed]
+    folders = [PurePosixPath(WILDCARD_AND_REST.sub("", spelling)) for spelling in spellings]
+    if any(inner.is_relative_to(outer) for inner, outer in permutations(folders, 2)):
+        return [sorted(paths_of(files, place)) for files in followed]
+    return []

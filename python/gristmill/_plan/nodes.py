@@ -8,7 +8,8 @@ An operation never changes. Its class is not frozen, because that would add 10 m
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+import os
+from dataclasses import dataclass, field, replace
 from typing import Any, Callable, ClassVar, Container, Iterator, NamedTuple, Sequence
 
 from gristmill._calls.function import Function
@@ -70,6 +71,8 @@ class ReadStored(Operation):
     schema: Schema = OPEN
     # Whether the records were computed from files.
     hides_files: bool = False
+    # For a cache: the `sources_of` its plan.
+    sources: tuple[Files | str, ...] = ()
     # For a data frame: turns its columns into its own rows, if Python will see their cells.
     to_rows: Operator | None = None
 
@@ -437,6 +440,21 @@ def files_of(last: Node) -> list[Files]:
     operations = [node.operation for node in nodes_of(last)]
     sources = [operation.files for operation in operations if isinstance(operation, ReadFiles)]
     return list(dict.fromkeys(sources))
+
+
+def sources_of(last: Node) -> tuple[Files | str, ...]:
+    """The files of a plan, and the origins of its lists and datasets, also behind its caches."""
+    sources: list[Files | str] = []
+    for node in nodes_of(last):
+        operation = node.operation
+        if isinstance(operation, ReadFiles):
+            sources.append(replace(operation.files, owner=None))
+        elif isinstance(operation, ReadStored):
+            sources += operation.sources or [operation.stored.origin]
+        elif isinstance(operation, ReadDataset):
+            # The paths of its fragments may be relative.
+            sources.append(f"{operation.pieces.origin} in {os.getcwd()}")
+    return tuple(dict.fromkeys(sources))
 
 
 def hides_files(operation: Operation) -> bool:

@@ -5,11 +5,13 @@ from __future__ import annotations
 from dataclasses import dataclass, field, replace
 from typing import Sequence
 
+from gristmill._plan.captures import References
 from gristmill._plan.jobs import sampled_from
 from gristmill._plan.nodes import (
     Call,
     MapGroups,
     Node,
+    Operation,
     ReadFiles,
     ReadStored,
     captures_of,
@@ -44,12 +46,13 @@ def shared_by(lasts: Sequence[Node]) -> Shared:
         forks.update(input_ for input_ in node.inputs if readers[input_] != positions)
 
     shared = Shared(sampled=sampled_from(list(readers)))
+    unstorable = with_open_files(list(readers))
     unsaved: set[Node] = set()
     for node, positions in readers.items():
         has_work = is_work(node) or not unsaved.isdisjoint(node.inputs)
         if node.is_cached or not has_work:
             continue
-        if node in forks and len(positions) > 1:
+        if node in forks and len(positions) > 1 and node not in unstorable:
             shared.nodes.add(node)
         else:
             unsaved.add(node)
@@ -57,24 +60,62 @@ def shared_by(lasts: Sequence[Node]) -> Shared:
 
 
 def is_work(node: Node) -> bool:
-    """Parquet is read as quickly as stored rows are, and each reader gets only its own columns."""
+    """Parquet and whole files are read as quickly as stored rows are."""
     operation = node.operation
     if isinstance(operation, ReadFiles):
-        return operation.files.name != "parquet"
+        return operation.files.name != "parquet" and operation.files.format != "whole"
     return operation.is_shuffle or bool(captures_of(operation))
 
 
-def with_saved_calls(lasts: Sequence[Node]) -> list[Node]:
-    """Copies plans, so that a checkpoint saves even the quick calls of their common functions."""
+def with_open_files(nodes: Sequence[Node]) -> set[Node]:
+    """The nodes whose records are open files, which cannot be stored. Inputs must come first."""
+    found: set[Node] = set()
+    for node in nodes:
+        operation = node.operation
+        if isinstance(operation, ReadFiles) and operation.files.settings.get("opens_files"):
+            found.add(node)
+        elif not found.isdisjoint(node.inputs):
+            if not isinstance(operation, Call) or operation.function.method == "filter":
+                found.add(node)
+    return found
+
+
+def would_lose_facts(lasts: Sequence[Node], shared: Shared) -> bool:
+    """Whether the plans need what stored rows lack: their files, or the records skipped before."""
+    before = {node for fork in shared.nodes for node in nodes_of(fork)}
+    calls = [call_of(node.operation) for node in before]
+    if any(call and call.function.skips for call in calls):
+        return True
+
+    after = {node for last in lasts for node in nodes_of(last, shared.nodes)} - shared.nodes
+    functions = [capture.function for node in after for capture in captures_of(node.operation)]
+    return bool(before) and "input_file" in References(functions).names
+
+
+def call_of(operation: Operation) -> Call | None:
+    if isinstance(operation, MapGroups):
+        return operation.call
+    return operation if isinstance(operation, Call) else None
+
+
+def with_saved_calls(lasts: Sequence[Node], is_lasting: bool) -> list[Node]:
+    """Copies plans, so that a checkpoint saves even the quick calls of their common functions.
+
+    The jobs may read different files, so a function that reads no column would give one row's
+    answer to another. Its calls are pinned, unless a checkpoint that `is_lasting` has them anyway.
+    """
+    readers = readers_of(lasts)
+    open_files = with_open_files(list(readers))
     copies: dict[Node, Node] = {}
     # A cache must fill the user's own nodes.
-    cached = {node for last in lasts for node in nodes_of(last) if node.is_cached}
-    for node, positions in readers_of(lasts).items():
+    cached = {node for node in readers if node.is_cached}
+    for node, positions in readers.items():
         operation = node.operation
-        if len(positions) > 1 and isinstance(operation, Call):
-            operation = replace(operation, is_plain=False)
-        elif len(positions) > 1 and isinstance(operation, MapGroups):
-            operation = MapGroups(replace(operation.call, is_plain=False))
+        call = call_of(operation)
+        is_shared = len(positions) > 1 and open_files.isdisjoint(node.inputs)
+        if call and is_shared and (call.is_plain or not is_lasting):
+            call = replace(call, function=call.function._replace(is_pinned=True), is_plain=False)
+            operation = MapGroups(call) if isinstance(operation, MapGroups) else call
 
         inputs = tuple(copies[input_] for input_ in node.inputs)
         copies[node] = node if node in cached else replace(node, operation=operation, inputs=inputs)

@@ -260,7 +260,10 @@ fn mirror(name: &'static str, script: u64, mixes_inputs: bool) -> Scenario {
         write(store, &format!("{folder}deleted"), Arc::new("deleted\n".into())).await;
         write(store, &format!("{folder}edited"), Arc::new("wrong\n".into())).await;
         user.run("second", &following).await;
-        user.run("compaction", &stage.care(&[])).await;
+        // A mirror that is computed anew has only one part.
+        if !mixes_inputs {
+            user.run("compaction", &stage.care(&[])).await;
+        }
 
         write(store, &format!("{folder}edited"), Arc::new("mended\n".into())).await;
         write(store, &format!("{folder}late"), Arc::new("the\n".into())).await;

@@ -16,6 +16,19 @@ use crate::sizes::{counted, grouped};
 /// Maximum bytes of lookup files that are compared by their content. Beyond that, touching one changes the recipe.
 const MAX_LOOKUP_BYTES: u64 = 256 << 20;
 
+/// How the folders begin in which a script stores a list or a cache. A number follows.
+const SCRIPT_FOLDERS: [&str; 2] = ["list-", "result-"];
+
+/// A file's name, without the folder if that differs in each run of a script.
+fn lasting_name(name: &str) -> &str {
+    let mut names = name.rsplit('/');
+    let last = names.next().unwrap_or_default();
+    let folder = names.next().unwrap_or_default();
+    let is_numbered = |name: &str, start| name.strip_prefix(start).is_some_and(|rest| rest.parse::<u64>().is_ok());
+    let is_stored = is_numbered(last, "part-") && SCRIPT_FOLDERS.into_iter().any(|start| is_numbered(folder, start));
+    if is_stored { last } else { name }
+}
+
 impl Selection<'_> {
     /// Names the files of the job's other inputs, in order. A mirror is computed anew if one of them changes.
     pub fn set_lookups(&mut self, files: Vec<File>) {
@@ -33,16 +46,12 @@ impl Selection<'_> {
         files().map(|file| Examiner::new(file.name.clone(), file.len, unpacks, Default::default())).collect()
     }
 
-    /// The folder of a lookup file is left out, because that of a stored list differs in each run.
     pub(super) fn recipe_of(&self, mirror: Mirror) -> Digest {
         let mut text = mirror.script.to_string();
         for file in &self.lookups {
             let digest = self.lookup_digests.get(&file.name).copied().flatten();
-            let mut names = file.name.rsplit('/');
-            let last = names.next().unwrap_or_default();
-            let partitions: Vec<&str> = names.filter(|folder| folder.contains('=')).collect();
             let content = digest.map_or_else(|| file.version.clone(), |Digest(bytes)| format!("{bytes:?}"));
-            text += &serde_json::json!([last, partitions, file.len, content]).to_string();
+            text += &serde_json::json!([lasting_name(&file.name), file.len, content]).to_string();
         }
         Digest::of(text.as_bytes())
     }
