@@ -275,8 +275,8 @@ def hidden(function: Callable[[Any], Any]) -> Callable[[Any], Any]:
     return lambda *rows: function(*rows)
 
 
-def run(program: Program, folder: str, output: str) -> list[Seen]:
-    """Runs a program in the current place. Its sources are in `folder`."""
+def built(program: Program, folder: str) -> Callable[[int, bool], Any]:
+    """Builds the Datasets of a program, whose sources are in `folder`. The result gives that of a step."""
     plain, datasets = Plain(program), []
 
     def input_(step: int, needs_order: bool) -> Any:
@@ -299,6 +299,12 @@ def run(program: Program, folder: str, output: str) -> list[Seen]:
             datasets.append(OPERATIONS[what].on_dataset(first.filter(bool) if what == "cache" else first, datasets[inputs[-1]]))
         else:
             datasets.append(source(step, number, folder))
+    return input_
+
+
+def run(program: Program, folder: str, output: str) -> list[Seen]:
+    """Runs a program in the current place."""
+    input_ = built(program, folder)
     return [
         seen(name, input_(step, name not in ("collect", "count", *WRITES)), f"{output}-{n}")
         for n, (name, step) in enumerate(program.actions)

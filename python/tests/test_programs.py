@@ -19,7 +19,7 @@ import gristmill as gm
 import pytest
 from conftest import CONNECT, SEED, chance_for
 from operations import LOSES, OF_ROWS, TRANSFORMATIONS, shown
-from programs import Program, Seen, Step, differences, drawn, run, smaller, write_sources
+from programs import Plain, Program, Seen, Step, built, differences, drawn, row_of, run, smaller, write_sources
 
 PROGRAMS = int(os.environ.get("GRISTMILL_PROGRAMS", 40))
 # This many programs run one after the other in each place, so that they can reuse its interpreters.
@@ -110,6 +110,61 @@ def test_random_programs_give_the_same_everywhere(
                 found = results(place, program, folders[number])
             if own := next(differences(program, first.setdefault(number, found), found), None):
                 pytest.fail(f"program {start + number} of seed {SEED}, {shrunk(program, place, own)}", pytrace=False)
+
+
+def predictable(seed: str) -> Iterator[tuple[Program, dict[int, list[str]]]]:
+    """Programs, with the rows of their last three steps."""
+    for number in itertools.count():
+        program = drawn(f"{SEED} {seed} {number}")
+        writes = tuple(("write_json", step) for step in range(len(program.steps)))[-3:]
+        with contextlib.suppress(OverflowError):
+            predicted = Plain(program._replace(actions=writes)).predicted()
+            if all(seen.records for seen in predicted):
+                yield program, {step: seen.records or [] for (_, step), seen in zip(writes, predicted)}
+
+
+def rows_in(result: gm.Result) -> list[str]:
+    return sorted(map(shown, result.output))
+
+
+@pytest.mark.one_version
+@pytest.mark.filterwarnings("ignore:.* runs twice")
+@pytest.mark.parametrize("number", range(PROGRAMS // 20))
+def test_steps_of_random_programs_are_written_together(number: int) -> None:
+    program, expected = next(predictable(f"together {number}"))
+    dataset_of = built(program, prepared(program))
+    with naming(program, "together"), gm.together():
+        results = {step: dataset_of(step, False).map(row_of).write_json(f"out-{step}") for step in expected}
+    assert {step: rows_in(result) for step, result in results.items()} == expected, program
+
+
+@pytest.mark.one_version
+@pytest.mark.filterwarnings("ignore:.* runs twice")
+@pytest.mark.parametrize("number", range(PROGRAMS // 20))
+def test_mirrors_of_random_programs_follow_a_deletion(number: int) -> None:
+    def write(output: str, **options: bool) -> list[str]:
+        rows = built(program, folder)(max(expected), False).map(row_of)
+        return rows_in(rows.write_json(f"{folder}/{output}", allow_empty=True, **options))
+
+    for program, expected in predictable(f"mirror {number}"):
+        folder = prepared(program)
+        try:
+            assert write("mirror", mirror=True) == expected[max(expected)], program
+            break
+        except ValueError as error:
+            assert str(error).startswith(("a mirror needs files", "a mirror cannot follow")), program
+
+    for path in Path(folder).glob("d*/1.*"):
+        path.unlink()
+    try:
+        whole = write("whole")
+    except ValueError:
+        # A limit now lets a record through on which a function fails.
+        with pytest.raises(ValueError):
+            write("mirror", mirror=True)
+    else:
+        with naming(program, "a mirror"):
+            assert write("mirror", mirror=True) == whole
 
 
 @pytest.mark.slow
