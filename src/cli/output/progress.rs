@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use gristmill_engine::error::Message;
 use gristmill_engine::job::{LiveCounters, Observer, Phase};
+use gristmill_engine::stats::counters;
 use gristmill_engine::stats::functions::Figures;
 use gristmill_engine::sync::lock;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
@@ -228,7 +229,9 @@ impl ProgressObserver {
         let so_far = lock(&self.so_far);
         let mut text = String::new();
         for (name, total) in so_far.counters() {
-            text += &format!(", {name} {total}");
+            if !counters::is_internal(&name) {
+                text += &format!(", {name} {total}");
+            }
         }
         if let Some((task, status)) = &so_far.status {
             text += ", ";
@@ -514,7 +517,7 @@ mod tests {
         assert_eq!(observer.counted(), "");
         observer.so_far("map task 0", &[("a".into(), 5), ("b".into(), 1)].into(), None);
         observer.so_far("map task 1", &[("a".into(), 2)].into(), Some("half"));
-        observer.so_far("map task 0", &[("a".into(), 1)].into(), None);
+        observer.so_far("map task 0", &[("a".into(), 1), (counters::COUNTED_RECORDS.into(), 9)].into(), None);
         assert_eq!(observer.counted(), ", a 3, map task 1: half");
     }
 
