@@ -23,16 +23,19 @@ from gristmill._client.progress import Progress
 
 pytestmark = pytest.mark.one_version
 ROWS = [{"n": n} for n in range(100)]
+# How the lines begin that only a slow run has.
+OF_TIME = ("  busy ", "the bottleneck is ", "the functions wait ")
 
 
 @pytest.fixture
 def figures(monkeypatch: pytest.MonkeyPatch) -> list[str]:
-    """The latest figures that a terminal would show, without places and rates."""
+    """The latest figures that a terminal would show, without places and what depends on time."""
     lines: list[str] = []
 
     def receive(_: Progress, message: Mapping[str, Any]) -> None:
         if message["figures"]:
-            lines[:] = [re.sub(r" \(test_\S+, line \d+\)|, [\d.,]+/s", "", line) for line in message["figures"]]
+            counts = [line for line in message["figures"] if not line.startswith(OF_TIME)]
+            lines[:] = [re.sub(r" \(test_\S+, line \d+\)|, [\d.,]+/s", "", line) for line in counts]
 
     monkeypatch.setattr(Progress, "receive", receive)
     return lines

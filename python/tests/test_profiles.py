@@ -62,7 +62,7 @@ def test_explain_shows_the_steps_and_what_runs_together(capsys: pytest.CaptureFi
 def test_progress_counts_records(options: dict[str, int], monkeypatch: pytest.MonkeyPatch) -> None:
     seen, deadline = os.path.abspath("seen"), time.monotonic() + PATIENCE
 
-    def update(_: Progress, line: str) -> None:
+    def update(_: Progress, line: str, answers: list[str]) -> None:
         if re.search(r"map [\d,]+ records, [\d,.]+/s, [\d:]+( s)? left", line):
             Path(seen).touch()
 

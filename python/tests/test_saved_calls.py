@@ -238,7 +238,7 @@ print(gm.from_list({}, parts=1).map(ask, version="1").sum())
 
 def test_a_damaged_pack_is_named_and_its_calls_are_repeated(capsys: pytest.CaptureFixture[str]) -> None:
     numbers = gm.from_list([-1]).map(abs, version="1")
-    with gm.local(checkpoint="kept"):
+    with gm.local(checkpoint="kept", save_arguments=False):
         numbers.count()
         (pack,) = Path("kept/_calls/packs").iterdir()
         pack.write_bytes(pack.read_bytes()[:-1])

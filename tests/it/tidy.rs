@@ -90,7 +90,7 @@ const PYTHON_MODULES: [(&str, &str); 10] = [
     ("input", "rows views router text probe csv json dataset groups join description feeder"),
     ("install", "warm wheels withheld environment bytecode installation pack compiled"),
     ("interpreter", "package attached opened reports flags pool kept file instances"),
-    ("saved", "log shelf pack tidy import search ledger library loans tests"),
+    ("saved", "log shelf pack tidy import search ledger library listing loans tests"),
     ("calls", "error journal bytes wire closing group actor sharing lane relay actors"),
     ("task", "delivery limit precautions helper"),
 ];

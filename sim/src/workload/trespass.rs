@@ -15,7 +15,7 @@ use crate::apps::script::KEY;
 use crate::marks::uses::{CALLS, name_of};
 
 /// Fields that may contain any text, because no node uses them as names in the store.
-const FREE_TEXT: [&str; 4] = ["SubmitRequest.key", "App.pushed", "App.flags", "App.steps"];
+const FREE_TEXT: [&str; 5] = ["SubmitRequest.key", "JobSpec.mark", "App.pushed", "App.flags", "App.steps"];
 /// `READ`, `WRITTEN` and `SECRETS` are the fields that are known to hold names. A forbidden name in one of them must be
 /// rejected with `Denied`, not for some unrelated reason.
 const READ: &str = "JobSpec.inputs";
