@@ -12,6 +12,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import re
 import socket
 import subprocess
 import sys
@@ -30,7 +31,7 @@ BATCH = 64
 CALL_SECONDS = 0.1
 PREPARE_SECONDS = 0.0005
 PROGRAM = os.environ.get("GRISTMILL_PROGRAM", "gristmill")
-# By its start: the start of a call, when its batch was ready, its rows, and its end or 0.
+# By its start: the start of a call, when its batch was ready, its rows, its worker, and its end or 0.
 Calls = dict[float, list[float]]
 
 
@@ -46,9 +47,12 @@ class Model:
 
     def __init__(self, address: tuple[str, int]) -> None:
         self.address = address
+        # A worker runs code inside its own folder.
+        numbers = re.findall(r"/w(\d)/", os.getcwd())
+        self.worker = int(numbers[-1]) if numbers else 0
 
     def __call__(self, batch: dict[str, Any]) -> dict[str, Any]:
-        call = [time.time(), float(batch["ready"].max()), len(batch["id"])]
+        call = [time.time(), float(batch["ready"].max()), len(batch["id"]), self.worker]
         with socket.socket(type=socket.SOCK_DGRAM) as sender:
             sender.sendto(json.dumps([*call, 0]).encode(), self.address)
             time.sleep(CALL_SECONDS)
@@ -88,15 +92,16 @@ def collect_reports(receiver: socket.socket, calls: Calls) -> None:
 
 
 def kill_midway(calls: Calls, at: str, workers: list[subprocess.Popen[bytes]]) -> None:
-    """Kills a worker of the model, and later one that has a task."""
+    """Kills the worker of the model, and later one that has a task."""
     while len(calls) < 0.3 * ROWS / BATCH:
         time.sleep(0.01)
-    workers[-1].kill()
+    *_, number, _ = calls[max(calls)]
+    workers[int(number)].kill()
 
     while len(calls) < 0.6 * ROWS / BATCH:
         time.sleep(0.01)
     listed = json.loads(subprocess.check_output([PROGRAM, "workers", f"--at={at}", "-o", "json"]))
-    name = next(worker["name"] for worker in listed if worker["jobs"])
+    name = next(worker["name"] for worker in listed[:2] if worker["jobs"])
     workers[int(name[1:])].kill()
 
 
@@ -129,7 +134,7 @@ def run(place: str, files: int, row_bytes: int, stack: contextlib.ExitStack) -> 
     seconds = time.time() - started
 
     is_exact = [row["id"] for row in result.output.collect()] == list(range(ROWS))
-    starts, ready, sizes, ends = np.array(sorted(calls.values())).T
+    starts, ready, sizes, _, ends = np.array(sorted(calls.values())).T
     busy_seconds = (ends - starts)[ends > 0].sum()
     print(f"{place}, {files} files, {row_bytes} bytes: {seconds:.1f} s, exact: {is_exact}")
     if place == "kill":

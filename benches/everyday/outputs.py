@@ -3,7 +3,7 @@
     outputs.py mirror FOLDER FILES    a run without a change, one with 20 changes, and a full one
     outputs.py together FOLDER ROWS   the block, divided by its read and its three writes alone
 
-The mirror's function takes about half a millisecond, and returns 32 numbers.
+The mirror's function takes about a millisecond, and returns 32 numbers.
 """
 
 from __future__ import annotations

@@ -22,7 +22,7 @@ from conftest import CONNECT, SEED, choose, succeeds, wait_until
 from servers import needs_minio
 from test_nights import bucket
 
-pytestmark = [pytest.mark.one_version, pytest.mark.all_cases, pytest.mark.slow]
+pytestmark = [pytest.mark.one_version, pytest.mark.slow]
 HISTORIES, STEPS = (34, 30) if os.environ.get("GRISTMILL_LONG") else (1, 8)
 # Each call of `ask` gives another ticket, so a repeated call shows in the rows.
 SCRIPT = """

@@ -62,7 +62,6 @@ def test_a_rerun_completes_the_set(place: str, mode: str) -> None:
     assert numbers(split(place, **MODES[mode])) == list(range(40))
 
 
-@pytest.mark.all_cases
 @pytest.mark.parametrize("mode", ["only_new", "mirror"])
 def test_tables_that_record_their_inputs_catch_up_through_the_checkpoint(mode: str) -> None:
     with gm.local(checkpoint="calls"):
@@ -159,7 +158,6 @@ def test_nothing_is_written_before_the_block_ends_well() -> None:
     assert os.listdir() == ["first"]
 
 
-@pytest.mark.all_cases
 @pytest.mark.parametrize("checkpoint", [None, "calls"])
 @pytest.mark.parametrize("second", ["mirror", "overwrite"])
 def test_no_row_gets_the_answer_of_another(checkpoint: str | None, second: str) -> None:
@@ -191,7 +189,6 @@ def test_a_failure_takes_its_appends_back() -> None:
     assert append_twice(gm.read_json("logs/0.json")) == list(range(40))
 
 
-@pytest.mark.all_cases
 @pytest.mark.parametrize("source", ["cache", "read_dataset"])
 def test_a_killed_run_is_known_by_its_sources(source: str, monkeypatch: pytest.MonkeyPatch) -> None:
     def die(*_: object) -> None:
