@@ -10,7 +10,7 @@ use crate::call::{Attempt, Item, Part, Payload, Position, Step};
 /// Maximum bytes of a lane's arguments and results. Only its oldest item may exceed that.
 const LANE_BYTES: usize = 64 << 20;
 
-/// The bytes of arguments and results at which a lane is full.
+/// Maximum bytes of arguments and results that a lane holds.
 pub fn max_lane_bytes() -> usize {
     knob!(LANE_BYTES, 40, 200)
 }

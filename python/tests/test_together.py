@@ -160,10 +160,11 @@ def test_nothing_is_written_before_the_block_ends_well() -> None:
 
 @pytest.mark.parametrize("checkpoint", [None, "calls"])
 @pytest.mark.parametrize("second", ["mirror", "overwrite"])
-def test_no_row_gets_the_answer_of_another(checkpoint: str | None, second: str) -> None:
+@pytest.mark.parametrize("retries", [{}, {"retries": 1}], ids=str)
+def test_no_row_gets_the_answer_of_another(checkpoint: str | None, second: str, retries: dict[str, Any]) -> None:
     for night in range(2):
         arrive(".", night)
-        rows = gm.read_json("logs").with_column("id", lambda row: os.urandom(8).hex())
+        rows = gm.read_json("logs").with_column("id", lambda row: os.urandom(8).hex(), **retries)
         with gm.local(checkpoint=checkpoint), gm.together():
             ids = rows.select("n", "id").write_json("ids", mirror=True)
             whole = rows.write_parquet("whole", **MODES[second])

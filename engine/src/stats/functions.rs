@@ -72,7 +72,7 @@ impl fmt::Display for Shares {
     }
 }
 
-/// A source line with its milliseconds, a kind of error with its number of calls, or a call with its time.
+/// One detail of a function: a slow source line, a kind of error, or a recent call.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Detail {

@@ -108,7 +108,7 @@ def error_in(table: Table, value: Any) -> str | None:
 
 
 def loaded_or_text(load: Callable[[Table, Any], Any], table: Table, data: Any) -> Any:
-    """One value that cannot be loaded must not hide all others."""
+    """Catches errors of unpickling, so that one bad value does not fail the listing."""
     try:
         return load(table, data)
     except Exception as error:

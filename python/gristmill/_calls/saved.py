@@ -122,7 +122,7 @@ def table_for(function: Function, digest: str, fields: Sequence[str] | None) -> 
         fields=None if fields is None else tuple(fields),
         is_declared=function.reads is not None,
         settings=ascii(settings) if settings else "",
-        # Which files a batch spans depends on the job.
+        # A batch may span other files in another job, so its key has no file name.
         context=tables.FILE if function.is_pinned and not function.is_batched else "",
     )
 

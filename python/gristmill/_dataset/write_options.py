@@ -186,7 +186,7 @@ def flags_of(options: WriteOptions, format_: str | None, is_partitioned: bool) -
 
 
 def flags_of_mirror(options: dict[str, Any], has_columns: bool) -> dict[str, Any]:
-    """A mirror is a table with `only_new` that has an answer to each of its questions."""
+    """Expands `mirror` into `only_new` and the table options that it implies."""
     for name, value in options.items():
         is_given = value is not None and (value is not False or name in CHOICES)
         if is_given and name not in OF_MIRRORS:

@@ -98,11 +98,16 @@ def call_of(operation: Operation) -> Call | None:
     return operation if isinstance(operation, Call) else None
 
 
+def reads_no_column(call: Call) -> bool:
+    return call.function.proof().fields == frozenset()
+
+
 def with_saved_calls(lasts: Sequence[Node], is_lasting: bool) -> list[Node]:
     """Copies plans, so that a checkpoint saves even the quick calls of their common functions.
 
     The jobs may read different files, so a function that reads no column would give one row's
-    answer to another. Its calls are pinned, unless a checkpoint that `is_lasting` has them anyway.
+    answer to another. So calls are pinned to their record and file. With the user's own checkpoint
+    (`is_lasting`), a function with options that reads columns keeps its usual keys.
     """
     readers = readers_of(lasts)
     open_files = with_open_files(list(readers))
@@ -113,7 +118,7 @@ def with_saved_calls(lasts: Sequence[Node], is_lasting: bool) -> list[Node]:
         operation = node.operation
         call = call_of(operation)
         is_shared = len(positions) > 1 and open_files.isdisjoint(node.inputs)
-        if call and is_shared and (call.is_plain or not is_lasting):
+        if call and is_shared and (call.is_plain or not is_lasting or reads_no_column(call)):
             call = replace(call, function=call.function._replace(is_pinned=True), is_plain=False)
             operation = MapGroups(call) if isinstance(operation, MapGroups) else call
 

@@ -31,7 +31,7 @@ pub enum Dropped {
 /// The job of a table that follows its inputs.
 #[derive(Clone, Copy, Debug)]
 pub struct Mirror {
-    /// A digest of all that decides the job's rows, besides its inputs.
+    /// A digest of the job's functions, plan and write options.
     pub script: u64,
     /// Whether a row may depend on several files, as a total does.
     pub mixes_inputs: bool,
@@ -123,7 +123,7 @@ pub struct Append {
     pub(super) revision: Option<Ledger>,
     /// Set for a mirror.
     pub(super) recipe: Option<Digest>,
-    /// What the user should know about the choice of files.
+    /// The message that explains why a mirror is rebuilt. Empty if it is not.
     pub(super) note: String,
 }
 

@@ -32,7 +32,7 @@ pub struct State {
     pub dropped: Vec<String>,
     /// The latest commits, oldest first.
     pub commits: Vec<Summary>,
-    /// The [mark](crate::output::commit::Manifest::mark) of an output that no job has added to.
+    /// The [mark](crate::output::commit::Manifest::mark) of a plain output. A table has marks in its commits.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub mark: String,
 }

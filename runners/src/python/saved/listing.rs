@@ -19,7 +19,7 @@ pub(super) struct Page {
     table: u64,
     /// The high and the low half of [`Key::argument`], and its other fields.
     first: [u64; 5],
-    /// The highest high half that is wanted.
+    /// Inclusive upper bound for the high half of [`Key::argument`].
     last: u64,
 }
 

@@ -1,6 +1,6 @@
 //! Keeps a table equal to what one job over today's files would write.
 //!
-//! Such a table records its *recipe*: a digest of the script, and of the inputs in which it only looks rows up. While
+//! Such a table records its *recipe*: a digest of the script, and of the lookup files that it joins. While
 //! the recipe stays, only the rows of changed and deleted files are replaced. A renamed file counts as deleted and new,
 //! because rows may depend on their file's name.
 
